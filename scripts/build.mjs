@@ -80,15 +80,15 @@ export async function outdatedLoaderFiles() {
   return Object.entries(files).filter(([path, text]) => readIfExists(join(ROOT, path)) !== text);
 }
 
-/** Bundles the web console into build/page, with the licences of the libraries in the bundle. */
-async function bundlePage() {
+/** Bundles the web console into build/ts/console, with the licences of the libraries in the bundle. */
+async function bundleConsole() {
   const esbuild = await import('esbuild');
   const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
   await esbuild.build({
-    absWorkingDir: join(ROOT, 'page'),
-    entryPoints: ['page.tsx', 'page.css', 'index.html', 'icon.svg'],
+    absWorkingDir: join(ROOT, 'ts/console'),
+    entryPoints: ['console.tsx', 'console.css', 'index.html', 'icon.svg'],
     loader: { '.html': 'copy', '.svg': 'copy' },
-    outdir: join(BUILD, 'page'),
+    outdir: join(BUILD, 'ts/console'),
     bundle: true,
     minify: true,
     format: 'esm',
@@ -103,7 +103,8 @@ function removeOrphanedOutput() {
   for (const directory of ['ts', 'test', 'bench'].filter((each) => existsSync(join(BUILD, each)))) {
     for (const path of readdirSync(join(BUILD, directory), { recursive: true })) {
       const source = path.replace(/\.(js|js\.map|d\.ts)$/, '.ts');
-      if (source !== path && !existsSync(join(ROOT, directory, source))) rmSync(join(BUILD, directory, path));
+      const hasSource = [source, `${source}x`].some((each) => existsSync(join(ROOT, directory, each)));
+      if (source !== path && !hasSource) rmSync(join(BUILD, directory, path));
     }
   }
 }
@@ -119,9 +120,9 @@ export async function build({ forTests = false } = {}) {
   await configureCargo();
   await buildAddon();
   if (!forTests) for (const [path, text] of await outdatedLoaderFiles()) writeFileSync(join(ROOT, path), text);
-  await bundlePage();
   await runPackage('tsc', ['-p', '.'], { show: true });
   removeOrphanedOutput();
+  await bundleConsole();
 }
 
 await runAsScript(import.meta, async (args) => {

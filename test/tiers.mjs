@@ -20,24 +20,34 @@ const GROUPS = {
   // Virtual time or no time at all: these cannot fail because the machine is busy.
   quick: [
     ...['scenarios', 'kv', 'simulation/first-seeds', 'fuzz', 'client', 'placement', 'raft', 'simulation'],
-    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/snapshots'],
+    ...['multiraft', 'proto', 'transport', 'base', 'checks', 'mutants', 'state-machine/snapshots'],
   ],
   sim: [
-    ...['simulation/determinism', 'simulation/coverage', 'scenarios/snapshots', 'engine/simulation', 'kv/upgrades'],
+    ...[
+      'simulation/determinism',
+      'simulation/coverage',
+      'scenarios/snapshots',
+      'state-machine/simulation',
+      'kv/upgrades',
+    ],
     ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/outcome-resolver', 'scenarios/power-failure'],
     ...['scenarios/shards/auto-split', 'scenarios/shards/concurrent', 'scenarios/shards/partial-partition'],
-    ...['scenarios/shards/placement-controller', 'scenarios/shards/cross-shard-snapshot-sharing', 'scenarios/shards/partial-availability'],
+    ...[
+      'scenarios/shards/placement-controller',
+      'scenarios/shards/cross-shard-snapshot-sharing',
+      'scenarios/shards/partial-availability',
+    ],
     ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.
   smoke: ['smoke'],
   integration: [
-    ...['cli', 'engine', 'access', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/node'],
+    ...['cli', 'state-machine', 'auth', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/node'],
     ...['client/client', 'client/process', 'client/failover', 'client/web-socket', 'client/web-socket-hostile'],
     ...['transport/untrusted-peers', 'transport/tcp-network'],
   ],
-  e2e: ['docs', 'cluster', 'package', 'bench', 'page', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
+  e2e: ['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
 };
 
 /** What a directory, a file or an npm script needs besides the build. Names that are not in PROBES are looked up on the PATH. */
@@ -66,8 +76,8 @@ const REQUIREMENTS = {
   'embed/disk-full': ['Linux', 'user namespaces'],
   'monitoring/alerts': ['promtool'],
   mutants: ['git'],
-  'page/cluster': ['Chromium'],
-  'page/store': ['Chromium'],
+  'console/cluster': ['Chromium'],
+  'console/store': ['Chromium'],
   'redis/packages': ['redis-cli'],
   'tls/chains': ['openssl'],
   'test:endurance': ['Linux', 'gcc'],
@@ -127,7 +137,7 @@ async function checkLoader() {
 function lint(tests) {
   return Promise.all([
     tests.check('biome', () => runPackage('biome', ['ci', '--colors=off', '--error-on-warnings', '.'])),
-    tests.check('types of the web console', () => runPackage('tsc', ['-p', 'page'])),
+    tests.check('types of the web console', () => runPackage('tsc', ['-p', 'ts/console'])),
     tests.check('cargo fmt', () => run('cargo', ['fmt', '--all', '--check'])),
     tests.check('cargo clippy', () => run('cargo', ['clippy', '--locked', '--workspace', '--all-targets'])),
     tests.check('generated loader', checkLoader),

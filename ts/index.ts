@@ -16,13 +16,18 @@ export type {
   Whoami,
 } from './client/admin/users.js';
 export type * from './client/key-value.js';
-export type { ServeOptions, ServerHandle } from './embed/serve.js';
 export type { RecoverOptions } from './embed/recovery.js';
+export type { ServeOptions, ServerHandle } from './embed/serve.js';
 export { Store, type StoreEvents, type StoreOptions } from './embed/store.js';
 export type { SurvivingShard } from './embed/surviving-shards.js';
-export type { SurvivorPeer, Survivor } from './embed/survivor.js';
-export { type ClusterMembership, ReplicatedStateMachine, type ReplicatedStateMachineEvents, type ReplicatedStateMachineOptions } from './engine/replicated-state-machine.js';
-export type { QueryOptions, StateMachine } from './engine/state-machine.js';
+export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { MetricsSnapshot } from './kv/status/metrics.js';
 export type { Compaction } from './proto/backup-frames.js';
+export {
+  type ClusterMembership,
+  ReplicatedStateMachine,
+  type ReplicatedStateMachineEvents,
+  type ReplicatedStateMachineOptions,
+} from './state-machine/replicated-state-machine.js';
+export type { QueryOptions, StateMachine } from './state-machine/state-machine.js';
 export type { TlsOptions } from './tls/options.js';

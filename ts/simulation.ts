@@ -1,5 +1,11 @@
 // The entry point `eraft/simulation`: tests your own state machine in a simulated cluster with injected faults. Runs
 // use virtual time and are reproducible from a seed. See docs/engine.md.
 export { type SimulationCheck, SimulationFailure } from './simulation/failure.js';
-export { type SeededRandom, FAULTS, type Fault, type SimulationOptions, type SimulationReport } from './simulation/options.js';
+export {
+  FAULTS,
+  type Fault,
+  type SeededRandom,
+  type SimulationOptions,
+  type SimulationReport,
+} from './simulation/options.js';
 export { simulate } from './simulation/simulate.js';

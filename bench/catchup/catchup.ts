@@ -68,7 +68,11 @@ function serveFlags(method: CatchUpMethod, { megabytes }: CatchUpPlan): string[]
   return ['--max-log-bytes', method === 'log' ? '-1' : String(Math.max(256, megabytes / 8) * MIB)];
 }
 
-export async function measureCatchUp(method: CatchUpMethod, plan: CatchUpPlan, { workspace, logProgress }: BenchContext): Promise<CatchUpResult> {
+export async function measureCatchUp(
+  method: CatchUpMethod,
+  plan: CatchUpPlan,
+  { workspace, logProgress }: BenchContext,
+): Promise<CatchUpResult> {
   const cluster = await EraftCluster.start(workspace, { nodes: 3, name: method, flags: serveFlags(method, plan) });
   const connect = (): Promise<Client> => Client.connect(cluster.endpoints, { timeoutMs: 30_000 });
   const clients = await Promise.all(Array.from({ length: CONNECTIONS }, connect));
@@ -76,7 +80,9 @@ export async function measureCatchUp(method: CatchUpMethod, plan: CatchUpPlan, {
     const laggingNode = (await cluster.leaderId()) === 3 ? 2 : 3;
     const isReplacement = method === 'replacement';
     if (!isReplacement) await cluster.killNode(laggingNode);
-    logProgress(`${method}: writing ${plan.megabytes} MB that node ${laggingNode} ${isReplacement ? 'will lose' : 'will miss'}`);
+    logProgress(
+      `${method}: writing ${plan.megabytes} MB that node ${laggingNode} ${isReplacement ? 'will lose' : 'will miss'}`,
+    );
     await prefillKeys(fillPlan(plan, cluster.endpoints), clients, () => undefined);
     if (isReplacement) await cluster.killNode(laggingNode);
     const restartResult = method === 'log' ? await measureRestart(cluster, laggingNode, logProgress) : {};

@@ -4,7 +4,7 @@ import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
-import { type RoundResults, measureInterleaved, type Measurable } from '../lib/rounds.js';
+import { type Measurable, measureInterleaved, type RoundResults } from '../lib/rounds.js';
 import { diskBytesOf } from '../soak/resource-sampler.js';
 
 export interface CompactionPlan {
@@ -33,7 +33,10 @@ const MIB = 1024 * 1024;
 const MAX_LOG_BYTES = 256 * MIB; // Four WAL segments, the minimum allowed.
 const SNAPSHOT_EVERY_MS = 4_000;
 const SAMPLE_EVERY_MS = 250;
-const MAX_LOG_BYTES_BY_MODE: { readonly [C in CompactionMode]: string } = { never: '-1', always: String(MAX_LOG_BYTES) };
+const MAX_LOG_BYTES_BY_MODE: { readonly [C in CompactionMode]: string } = {
+  never: '-1',
+  always: String(MAX_LOG_BYTES),
+};
 
 /** 1,000 concurrent callers that overwrite 100,000 keys. */
 const LOAD: Omit<EraftLoadOptions, 'seconds'> = {
@@ -50,11 +53,18 @@ const LOAD: Omit<EraftLoadOptions, 'seconds'> = {
  * Alternates the load between two clusters, with and without compaction; the other cluster is idle. One node of each is
  * down, so the log is retained for it and only `maxLogBytes` triggers compaction.
  */
-export async function measureCompaction(plan: CompactionPlan, { workspace, logProgress }: BenchContext): Promise<CompactionResult> {
+export async function measureCompaction(
+  plan: CompactionPlan,
+  { workspace, logProgress }: BenchContext,
+): Promise<CompactionResult> {
   const load = { ...LOAD, seconds: plan.seconds };
   const clusters: EraftCluster[] = [];
   const start = async (name: CompactionMode): Promise<EraftCluster> => {
-    const cluster = await EraftCluster.start(workspace, { nodes: 3, name, flags: ['--max-log-bytes', MAX_LOG_BYTES_BY_MODE[name]] });
+    const cluster = await EraftCluster.start(workspace, {
+      nodes: 3,
+      name,
+      flags: ['--max-log-bytes', MAX_LOG_BYTES_BY_MODE[name]],
+    });
     clusters.push(cluster);
     await cluster.killNode((await cluster.leaderId()) === 3 ? 2 : 3);
     return cluster;
@@ -70,7 +80,8 @@ export async function measureCompaction(plan: CompactionPlan, { workspace, logPr
     const measured = await measureInterleaved(systems, plan.rounds, (name, round, { opsPerSecond }) =>
       logProgress(`compaction ${name}, round ${round}: ${Math.round(opsPerSecond)} puts/s`),
     );
-    if (measured.never === undefined || measured.always === undefined) throw new BenchError('no measurements were taken');
+    if (measured.never === undefined || measured.always === undefined)
+      throw new BenchError('no measurements were taken');
     const { peakNonStoreBytes, snapshots } = monitor;
     return { never: measured.never, always: measured.always, maxLogBytes: MAX_LOG_BYTES, peakNonStoreBytes, snapshots };
   } finally {

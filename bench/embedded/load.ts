@@ -68,7 +68,8 @@ export class EmbeddedLoad {
     for (let startedAt = performance.now(); startedAt < end; ) {
       const value = await store.get(this.#nextKey());
       const now = performance.now();
-      if (value?.byteLength !== byteLength) throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
+      if (value?.byteLength !== byteLength)
+        throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
       this.latencies.record(now - startedAt);
       startedAt = now;
     }

@@ -11,20 +11,20 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  selectNames,
+  integerParser,
   progressLine,
   runBench,
   runIfMain,
-  integerParser,
+  selectNames,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { WORKLOADS } from './load.js';
-import { IN_FLIGHT_DEFAULT, type Scenario, buildScenarios, VALUE_SIZES_DEFAULT, integerListParser } from './matrix.js';
+import { buildScenarios, IN_FLIGHT_DEFAULT, integerListParser, type Scenario, VALUE_SIZES_DEFAULT } from './matrix.js';
 import { installPackages, packageVersions } from './packages.js';
 import { SETTINGS, SYSTEMS, type SystemName } from './store.js';
-import { type EmbeddedRow, buildEmbeddedRow, renderRows } from './table.js';
+import { buildEmbeddedRow, type EmbeddedRow, renderRows } from './table.js';
 import type { EmbeddedMetrics, Task } from './worker.js';
 
 const WORKER_SCRIPT = fileURLToPath(new URL('worker.js', import.meta.url));
@@ -39,12 +39,23 @@ interface EmbeddedOptions extends CommonOptions {
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const description = 'compare the in-process eraft Store with other embedded stores for Node.js, with all writes synced';
+  const description =
+    'compare the in-process eraft Store with other embedded stores for Node.js, with all writes synced';
   const command = benchCommand('embedded', description, WORKLOADS, { rounds: 3, seconds: 3 })
     .option('--values <bytes>', 'value sizes (comma-separated)', integerListParser(1024 * 1024), VALUE_SIZES_DEFAULT)
-    .option('--in-flight <numbers>', 'numbers of concurrent callers (comma-separated)', integerListParser(100_000), IN_FLIGHT_DEFAULT)
+    .option(
+      '--in-flight <numbers>',
+      'numbers of concurrent callers (comma-separated)',
+      integerListParser(100_000),
+      IN_FLIGHT_DEFAULT,
+    )
     .option('--systems <names>', `systems to measure (comma-separated): ${SYSTEMS.join(', ')}`, parseSystems, SYSTEMS)
-    .option('--keys <number>', 'number of distinct keys, all written before the measurement', integerParser(1), KEYS_DEFAULT);
+    .option(
+      '--keys <number>',
+      'number of distinct keys, all written before the measurement',
+      integerParser(1),
+      KEYS_DEFAULT,
+    );
   return runBench<EmbeddedOptions>(command, argv, bench);
 }
 

@@ -17,14 +17,19 @@ export function integerListParser(max: number): (text: string) => number[] {
   return (text) => {
     const parts = text.split(',').map((part) => part.trim());
     const numbers = parts.map(Number);
-    const isValid = parts.every((part) => /^\d+$/.test(part)) && numbers.every((number) => number >= 1 && number <= max);
+    const isValid =
+      parts.every((part) => /^\d+$/.test(part)) && numbers.every((number) => number >= 1 && number <= max);
     if (isValid) return numbers;
     throw new InvalidArgumentError(`Expected a comma-separated list of integers from 1 to ${max}.`);
   };
 }
 
 /** Returns all combinations. `hot-get` always has one caller, because it measures the latency of a single call. */
-export function buildScenarios(workloads: readonly Workload[], valueSizes: readonly number[], inFlight: readonly number[]): Scenario[] {
+export function buildScenarios(
+  workloads: readonly Workload[],
+  valueSizes: readonly number[],
+  inFlight: readonly number[],
+): Scenario[] {
   return WORKLOADS.filter((workload) => workloads.includes(workload)).flatMap((workload) =>
     valueSizes.flatMap((valueBytes) =>
       (workload === 'hot-get' ? [1] : inFlight).map((count) => ({ workload, valueBytes, inFlight: count })),

@@ -2,7 +2,7 @@
 import { copyFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
+import { cachedBuild, findProgram, fingerprintOf } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
 import { ProcessError } from '../lib/processes.js';
 import type { Workspace } from '../lib/workspace.js';

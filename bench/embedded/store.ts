@@ -11,7 +11,8 @@ export const SETTINGS: Readonly<Record<SystemName, string>> = {
   'eraft-polling': 'the same, with busy polling (pollMicros 1000)',
   'eraft-3': 'Store, three nodes in three processes, callers in the leader process; puts are synced on a quorum',
   lmdb: 'lmdb-js, overlappingSync off, built-in batching per event-loop turn, synced before puts resolve; synchronous getBinary',
-  'classic-level': 'LevelDB, one synced batch per event-loop turn, no compression, memtable 16 MiB, cache 128 MiB; getSync',
+  'classic-level':
+    'LevelDB, one synced batch per event-loop turn, no compression, memtable 16 MiB, cache 128 MiB; getSync',
   rocksdb:
     '@nxtedition/rocksdb, one synced batch per event-loop turn, no compression, memtable 16 MiB, cache 128 MiB; one getMany per turn',
 };

@@ -1,5 +1,5 @@
 // Builds the result rows of `bench:embedded`, and formats them as a table.
-import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable } from '../lib/report.js';
 import type { RoundResults } from '../lib/rounds.js';
 import type { Scenario } from './matrix.js';
 import { SYSTEMS, type SystemName } from './store.js';
@@ -20,7 +20,10 @@ function isOtherStore(name: SystemName): boolean {
   return !name.startsWith('eraft');
 }
 
-export function buildEmbeddedRow(scenario: Scenario, measured: Readonly<Record<string, RoundResults<EmbeddedMetrics>>>): EmbeddedRow {
+export function buildEmbeddedRow(
+  scenario: Scenario,
+  measured: Readonly<Record<string, RoundResults<EmbeddedMetrics>>>,
+): EmbeddedRow {
   const names = SYSTEMS.filter((name) => measured[name] !== undefined);
   const perSecond = (name: SystemName): number => measured[name]?.median.opsPerSecond ?? Number.NaN;
   const ours = measured.eraft?.median.opsPerSecond;
@@ -39,7 +42,18 @@ export function buildEmbeddedRow(scenario: Scenario, measured: Readonly<Record<s
   };
 }
 
-const HEADER = ['workload', 'value', 'in flight', 'system', 'ops/s', 'p50 µs', 'p99 µs', 'CPU µs/op', 'GC %', 'eraft / system'];
+const HEADER = [
+  'workload',
+  'value',
+  'in flight',
+  'system',
+  'ops/s',
+  'p50 µs',
+  'p99 µs',
+  'CPU µs/op',
+  'GC %',
+  'eraft / system',
+];
 
 export function renderRows(rows: readonly EmbeddedRow[]): string {
   const lines = rows.flatMap((row) =>

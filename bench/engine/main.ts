@@ -10,19 +10,19 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  selectNames,
   progressLine,
   runBench,
   runIfMain,
+  selectNames,
 } from '../lib/command.js';
-import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
+import { cachedBuild, findProgram, fingerprintOf } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
 import { CpuMeter } from '../lib/processes.js';
-import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable, writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import type { Workspace } from '../lib/workspace.js';
-import type { JobResult, Job } from './job.js';
+import type { Job, JobResult } from './job.js';
 
 const GO_SOURCES = fileURLToPath(new URL('../../../bench/engine/go/', import.meta.url));
 const NODE_SCRIPT = fileURLToPath(new URL('./node.js', import.meta.url));
@@ -91,7 +91,12 @@ async function measure(
   await Promise.all(nodes.map((child) => child.stop()));
   rmSync(clusterDir, { recursive: true });
   const { count, p50Ms, p99Ms, startMs, endMs } = JSON.parse(resultLine()) as JobResult;
-  return { opsPerSecond: count / load.seconds, p50Ms, p99Ms, cpuMicrosPerOp: cpu.microsBetween(startMs, endMs) / count };
+  return {
+    opsPerSecond: count / load.seconds,
+    p50Ms,
+    p99Ms,
+    cpuMicrosPerOp: cpu.microsBetween(startMs, endMs) / count,
+  };
 }
 
 async function buildDragonboat({ workspace, logProgress }: BenchContext): Promise<string> {

@@ -2,7 +2,7 @@
 // a `Job` as JSON.
 import { ReplicatedStateMachine, type StateMachine } from '../../ts/index.js';
 import { LatencyHistogram } from '../embedded/latency-histogram.js';
-import type { JobResult, Job } from './job.js';
+import type { Job, JobResult } from './job.js';
 
 const stateMachine: StateMachine = {
   apply: (commands) => commands.map(() => 0),
@@ -11,7 +11,10 @@ const stateMachine: StateMachine = {
   restore: async () => undefined,
 };
 
-async function measure(node: ReplicatedStateMachine, { inFlight, bytes, warmupSeconds, seconds, sampleEvery }: Job): Promise<JobResult> {
+async function measure(
+  node: ReplicatedStateMachine,
+  { inFlight, bytes, warmupSeconds, seconds, sampleEvery }: Job,
+): Promise<JobResult> {
   const [startMs, start] = [Date.now() + warmupSeconds * 1_000, performance.now() + warmupSeconds * 1_000];
   const latencies = new LatencyHistogram();
   const command = Buffer.alloc(bytes);
@@ -34,7 +37,13 @@ async function measure(node: ReplicatedStateMachine, { inFlight, bytes, warmupSe
 }
 
 const job = JSON.parse(process.argv[2] ?? '') as Job;
-const node = await ReplicatedStateMachine.open({ dir: job.dir, id: job.id, peers: job.peers, stateMachine, timeoutMs: 60_000 });
+const node = await ReplicatedStateMachine.open({
+  dir: job.dir,
+  id: job.id,
+  peers: job.peers,
+  stateMachine,
+  timeoutMs: 60_000,
+});
 if (job.id === 1) {
   await node.ready();
   await node.cluster.lead(1);

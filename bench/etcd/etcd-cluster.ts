@@ -112,7 +112,8 @@ export class EtcdCluster {
 
   async put(key: string, value: Uint8Array): Promise<void> {
     const body = { key: Buffer.from(key).toString('base64'), value: Buffer.from(value).toString('base64') };
-    if ((await post(await this.leaderEndpoint(), 'kv/put', body)) === undefined) throw new BenchError('a put to etcd failed');
+    if ((await post(await this.leaderEndpoint(), 'kv/put', body)) === undefined)
+      throw new BenchError('a put to etcd failed');
   }
 
   /** Waits until the member reports a leader. */

@@ -3,7 +3,7 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
+import { cachedBuild, findProgram, fingerprintOf } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
 import type { Workspace } from '../lib/workspace.js';
 
@@ -41,7 +41,11 @@ export async function findEtcd(
   return unpackDebianPackage(workspace, logProgress);
 }
 
-async function buildFromSource(go: string, workspace: Workspace, logProgress: (text: string) => void): Promise<EtcdPrograms> {
+async function buildFromSource(
+  go: string,
+  workspace: Workspace,
+  logProgress: (text: string) => void,
+): Promise<EtcdPrograms> {
   const fingerprint = fingerprintOf(GO_FILES.map((file) => join(GO_SOURCES, file)));
   const dir = await cachedBuild('etcd', fingerprint, async (outputDir) => {
     logProgress('building etcd (cached for later runs)');

@@ -21,7 +21,8 @@ export function parseToolOutput(text: string): ToolResult {
   if (errors !== undefined && errors !== '') throw new BenchError(`etcd returned errors: ${errors}`);
   const extractNumber = (pattern: RegExp): number => {
     const value = Number(pattern.exec(text)?.[1]);
-    if (!(value > 0)) throw new BenchError(`the output of etcd's benchmark tool does not match ${pattern.source}:\n${text}`);
+    if (!(value > 0))
+      throw new BenchError(`the output of etcd's benchmark tool does not match ${pattern.source}:\n${text}`);
     return value;
   };
   return {
@@ -79,7 +80,10 @@ export class EtcdTool {
     }
   }
 
-  async #runScenario(scenario: Scenario, operations: number): Promise<{ readonly seconds: number; readonly metrics: LoadMetrics }> {
+  async #runScenario(
+    scenario: Scenario,
+    operations: number,
+  ): Promise<{ readonly seconds: number; readonly metrics: LoadMetrics }> {
     const total = Math.max(scenario.inFlight, Math.round(operations));
     const serverCpu = CpuMeter.of(this.#cluster.pids);
     const args = [...toolArguments(scenario), `--total=${total}`];

@@ -5,7 +5,7 @@
 // times as much CPU per call as etcd's tool, so it is the bottleneck for highly concurrent reads.
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { setTimeout as delay } from 'node:timers/promises';
-import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load-generator.js';
+import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, startInterval } from '../../ts/cli/bench/report.js';
@@ -19,9 +19,13 @@ const GRPC_STATUS_OK = '0';
  * Encodes a gRPC message: a compression flag (0), the length, and a protobuf body that has `byteFields` followed by the
  * boolean `trueFields`.
  */
-export function encodeGrpcMessage(byteFields: readonly (readonly [field: number, value: Uint8Array])[], trueFields: readonly number[]) {
+export function encodeGrpcMessage(
+  byteFields: readonly (readonly [field: number, value: Uint8Array])[],
+  trueFields: readonly number[],
+) {
   const parts: Uint8Array[] = [];
-  for (const [field, value] of byteFields) parts.push(Uint8Array.from([(field << 3) | 2, ...varint(value.length)]), value);
+  for (const [field, value] of byteFields)
+    parts.push(Uint8Array.from([(field << 3) | 2, ...varint(value.length)]), value);
   for (const field of trueFields) parts.push(Uint8Array.from([field << 3, 1]));
   const body = Buffer.concat(parts);
   const header = Buffer.alloc(FRAME_HEADER_BYTES);

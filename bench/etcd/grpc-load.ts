@@ -2,7 +2,7 @@
 import { fileURLToPath } from 'node:url';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import type { BenchResult } from '../../ts/cli/bench/report.js';
-import { toLoadMetrics, type LoadMetrics } from '../lib/eraft-load.js';
+import { type LoadMetrics, toLoadMetrics } from '../lib/eraft-load.js';
 import { CpuMeter } from '../lib/processes.js';
 import type { Workspace } from '../lib/workspace.js';
 import type { EtcdCluster } from './etcd-cluster.js';

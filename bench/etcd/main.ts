@@ -9,10 +9,10 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  selectNames,
   progressLine,
   runBench,
   runIfMain,
+  selectNames,
 } from '../lib/command.js';
 import { UsageError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
@@ -21,8 +21,8 @@ import { writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { type EtcdSource, findEtcd } from './etcd-programs.js';
 import { type HttpBackendName, type SystemUnderTest, startEraft, startEtcd } from './systems.js';
-import { type EtcdRow, buildEtcdRow, type IdleUsage, renderIdle, renderRows } from './table.js';
-import { IN_FLIGHT_CHOICES, isPut, type Scenario, buildScenarios, WORKLOADS } from './workloads.js';
+import { buildEtcdRow, type EtcdRow, type IdleUsage, renderIdle, renderRows } from './table.js';
+import { buildScenarios, IN_FLIGHT_CHOICES, isPut, type Scenario, WORKLOADS } from './workloads.js';
 
 interface EtcdOptions extends CommonOptions {
   readonly server: HttpBackendName;
@@ -35,7 +35,11 @@ const IDLE_SECONDS = 5;
 export async function main(argv: readonly string[]): Promise<number> {
   const description = 'compare three eraft nodes with three etcd members, with all writes synced';
   const command = benchCommand('etcd', description, WORKLOADS, { rounds: 3, seconds: 10 })
-    .option('--in-flight <numbers>', `numbers of concurrent callers (comma-separated): ${IN_FLIGHT_CHOICES.join(', ')}`, parseInFlight)
+    .option(
+      '--in-flight <numbers>',
+      `numbers of concurrent callers (comma-separated): ${IN_FLIGHT_CHOICES.join(', ')}`,
+      parseInFlight,
+    )
     .addOption(
       new Option('--server <name>', 'HTTP backend of eraft; with ws, uWebSockets.js is also measured for comparison')
         .choices(['uws', 'ws'])
@@ -52,7 +56,8 @@ export async function main(argv: readonly string[]): Promise<number> {
 function parseInFlight(text: string): number[] {
   const counts = text.split(',').map(Number);
   const unknown = counts.filter((count) => !IN_FLIGHT_CHOICES.includes(count));
-  if (unknown.length > 0) throw new UsageError(`invalid --in-flight ${text}; expected one or more of ${IN_FLIGHT_CHOICES.join(', ')}`);
+  if (unknown.length > 0)
+    throw new UsageError(`invalid --in-flight ${text}; expected one or more of ${IN_FLIGHT_CHOICES.join(', ')}`);
   return counts;
 }
 
@@ -79,7 +84,16 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
       `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ratios are eraft / etcd. See docs/benchmarks.md for how to read them\n`,
   );
   const { rounds, seconds, server } = options;
-  writeJson(options.json, { ...report, versions, rounds, seconds, server, etcdLoad: loadGenerator, idle, rows: measured });
+  writeJson(options.json, {
+    ...report,
+    versions,
+    rounds,
+    seconds,
+    server,
+    etcdLoad: loadGenerator,
+    idle,
+    rows: measured,
+  });
   return 0;
 }
 

@@ -44,7 +44,10 @@ export async function startEraft(
   };
 }
 
-export async function startEtcd({ workspace, logProgress }: BenchContext, programs: EtcdPrograms): Promise<SystemUnderTest> {
+export async function startEtcd(
+  { workspace, logProgress }: BenchContext,
+  programs: EtcdPrograms,
+): Promise<SystemUnderTest> {
   const cluster = await EtcdCluster.start(workspace, programs.server);
   const { loadTool } = programs;
   const load = loadTool === undefined ? new GrpcLoad(workspace, cluster) : new EtcdTool(workspace, cluster, loadTool);

@@ -1,6 +1,6 @@
 // Builds the result rows of `bench:etcd`, and formats them as a table.
 import type { LoadMetrics } from '../lib/eraft-load.js';
-import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable } from '../lib/report.js';
 import type { RoundResults } from '../lib/rounds.js';
 import type { HttpBackendName, SystemName } from './systems.js';
 import type { Scenario } from './workloads.js';
@@ -39,7 +39,8 @@ export function buildEtcdRow(
 ): EtcdRow {
   const median = (name: SystemName): LoadMetrics | undefined => measured[name]?.median;
   const [eraft, etcd, eraftOnUws] = [median('eraft'), median('etcd'), median('eraftOnUws')];
-  if (eraft === undefined || etcd === undefined) throw new RangeError('a row requires measurements of both eraft and etcd');
+  if (eraft === undefined || etcd === undefined)
+    throw new RangeError('a row requires measurements of both eraft and etcd');
   const rounds = Object.fromEntries(Object.entries(measured).map(([name, results]) => [name, results.rounds]));
   const uws = eraftOnUws === undefined ? {} : { eraftOnUws, ratiosToUws: ratiosOf(eraft, eraftOnUws) };
   return { workload, inFlight, connections, keys, eraft, etcd, ...uws, ratios: ratiosOf(eraft, etcd), rounds };
@@ -51,7 +52,12 @@ export function renderRows(rows: readonly EtcdRow[], backend: HttpBackendName): 
   const lines = rows.flatMap((row) => {
     const hasUwsComparison = row.eraftOnUws !== undefined && row.ratiosToUws !== undefined;
     return [
-      [row.workload, String(row.inFlight), backend === 'ws' ? 'eraft on ws' : 'eraft', ...cells(row.eraft, formatNumber)],
+      [
+        row.workload,
+        String(row.inFlight),
+        backend === 'ws' ? 'eraft on ws' : 'eraft',
+        ...cells(row.eraft, formatNumber),
+      ],
       ...(hasUwsComparison ? [['', '', 'eraft on uws', ...cells(row.eraftOnUws, formatNumber)]] : []),
       ['', '', 'etcd', ...cells(row.etcd, formatNumber)],
       ...(hasUwsComparison ? [['', '', 'ws / uws', ...cells(row.ratiosToUws, formatRatio)]] : []),

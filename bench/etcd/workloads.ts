@@ -43,7 +43,10 @@ const connectionsFor = (inFlight: number): number => Math.min(inFlight, 100);
  * @param inFlight - Selects the scenarios with these concurrency levels.
  * @throws UsageError if no scenario matches.
  */
-export function buildScenarios(workloads: readonly Workload[], inFlight: readonly number[] = IN_FLIGHT_CHOICES): Scenario[] {
+export function buildScenarios(
+  workloads: readonly Workload[],
+  inFlight: readonly number[] = IN_FLIGHT_CHOICES,
+): Scenario[] {
   const order = Object.keys(IN_FLIGHT) as Workload[];
   const scenarios = order
     .filter((workload) => workloads.includes(workload))

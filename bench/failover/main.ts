@@ -3,15 +3,15 @@
 import type { Command } from 'commander';
 import { findEtcd } from '../etcd/etcd-programs.js';
 import {
-  type BenchContext,
   type BaseOptions,
+  type BenchContext,
   baseCommand,
+  integerParser,
   runBench,
   runIfMain,
-  integerParser,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
-import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable, writeJson } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
 import { type FailoverSystem, startEraft, startEtcd } from './systems.js';
 import { runTrials, TRIALS, type Trial } from './trials.js';
@@ -47,10 +47,16 @@ const TITLES: Readonly<Record<Trial, string>> = {
 };
 
 function failoverCommand(): Command {
-  const description = 'measure how long writes are unavailable when the leader is stopped or killed, and during a rolling restart';
+  const description =
+    'measure how long writes are unavailable when the leader is stopped or killed, and during a rolling restart';
   return baseCommand('failover', description, TRIALS)
     .option('--rate <number>', 'puts per second (open loop)', integerParser(1, 1_000_000), 2_000)
-    .option('--rounds <number>', 'number of graceful leader stops, and of rolling restarts, per system', integerParser(1, 999), 5)
+    .option(
+      '--rounds <number>',
+      'number of graceful leader stops, and of rolling restarts, per system',
+      integerParser(1, 999),
+      5,
+    )
     .option('--kills <number>', 'number of leader kills per system', integerParser(1, 9_999), 10)
     .option('--alone', 'measure only eraft, without etcd');
 }
@@ -93,7 +99,10 @@ export function render(rows: readonly FailoverRow[]): string {
     const ratios = [ratio(eraft.medianMs, etcd.medianMs), ratio(eraft.worstMs, etcd.worstMs)].map(formatRatio);
     return [eraftLine, ['', ...cells('etcd', etcd)], ['', 'eraft / etcd', '', ...ratios, '']];
   });
-  return renderTable(['longest time without a completed write', 'system', 'trials', 'median ms', 'worst ms', 'errors'], lines);
+  return renderTable(
+    ['longest time without a completed write', 'system', 'trials', 'median ms', 'worst ms', 'errors'],
+    lines,
+  );
 }
 
 async function bench(options: FailoverOptions, { workspace, logProgress, report }: BenchContext): Promise<number> {

@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ManagedProcess } from '../lib/processes.js';
 import type { FailoverSystem } from './systems.js';
-import { type WriteGap, measureWriteGap } from './writer.js';
+import { measureWriteGap, type WriteGap } from './writer.js';
 
 export const TRIALS = ['stop', 'rolling', 'kill'] as const;
 export type Trial = (typeof TRIALS)[number];
@@ -14,7 +14,12 @@ const WARMUP_MS = 2_000;
 const PAUSE_MS = 500;
 
 /** Repeats a trial `count` times, and returns the write gap of each repetition. */
-export async function runTrials(system: FailoverSystem, trial: Trial, count: number, rate: number): Promise<WriteGap[]> {
+export async function runTrials(
+  system: FailoverSystem,
+  trial: Trial,
+  count: number,
+  rate: number,
+): Promise<WriteGap[]> {
   const writer = system.startWriter(rate);
   const gaps: WriteGap[] = [];
   try {
@@ -40,7 +45,11 @@ const TRIAL_RUNNERS: Readonly<Record<Trial, (system: FailoverSystem, writer: Man
     }),
 };
 
-async function takeDownLeader(system: FailoverSystem, writer: ManagedProcess, takeDown: (member: number) => Promise<void>): Promise<WriteGap> {
+async function takeDownLeader(
+  system: FailoverSystem,
+  writer: ManagedProcess,
+  takeDown: (member: number) => Promise<void>,
+): Promise<WriteGap> {
   const leader = await system.leaderId();
   const gap = await measureWriteGap(writer, () => takeDown(leader));
   await system.start(leader);

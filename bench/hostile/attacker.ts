@@ -59,7 +59,8 @@ async function runAttacker(endpoints: readonly string[], attack: Attack, index: 
 async function main([clients = '1', only = '', ...endpoints]: readonly string[]): Promise<number> {
   process.stdin.resume().once('end', () => process.exit(0));
   const attacks = ATTACK_KINDS.filter((kind) => only.split(',').includes(kind)).map((kind) => ATTACKS[kind]);
-  const startAttacker = (_: unknown, i: number): Promise<never> => runAttacker(endpoints, attacks[i % attacks.length] as Attack, i);
+  const startAttacker = (_: unknown, i: number): Promise<never> =>
+    runAttacker(endpoints, attacks[i % attacks.length] as Attack, i);
   await Promise.all(Array.from({ length: Number(clients) }, startAttacker));
   return 0;
 }

@@ -5,12 +5,12 @@ import type { Command } from 'commander';
 import { Histogram } from '../../ts/cli/bench/histogram.js';
 import { Client } from '../../ts/client/client.js';
 import {
-  type BenchContext,
   type BaseOptions,
+  type BenchContext,
   baseCommand,
+  integerParser,
   runBench,
   runIfMain,
-  integerParser,
 } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
@@ -88,7 +88,13 @@ async function measure(client: Client, seconds: number): Promise<GetMetrics> {
   };
   await Promise.all(Array.from({ length: CALLERS }, (_, caller) => runCaller(caller)));
   const percentileMs = (percent: number): number => latencies.percentile(percent) / 1e6;
-  return { perSecond: latencies.count / seconds, p50Ms: percentileMs(50), p99Ms: percentileMs(99), maxMs: latencies.max / 1e6, errors };
+  return {
+    perSecond: latencies.count / seconds,
+    p50Ms: percentileMs(50),
+    p99Ms: percentileMs(99),
+    maxMs: latencies.max / 1e6,
+    errors,
+  };
 }
 
 /** Returns the peak resident memory of a process. */
@@ -113,7 +119,12 @@ async function measureUnderAttack(
     const baseline = await measure(client, seconds);
     const term = await highestTerm(cluster);
     logProgress(`under attack: small gets with ${clients} abusive clients`);
-    const attacker = workspace.start(process.execPath, [ATTACKER_SCRIPT, String(clients), only.join(), ...cluster.endpoints]);
+    const attacker = workspace.start(process.execPath, [
+      ATTACKER_SCRIPT,
+      String(clients),
+      only.join(),
+      ...cluster.endpoints,
+    ]);
     await measure(client, 1);
     const underAttack = await measure(client, seconds);
     if (!attacker.running) throw attacker.createError('exited during the measurement');
@@ -127,10 +138,20 @@ async function measureUnderAttack(
 }
 
 /** Returns one table row per goal: its name, the measured value, the limit, and 'met' or 'missed'. */
-export function evaluateGoals({ baseline, underAttack, peakMemoryMib, elections }: HostileResult): readonly (readonly string[])[] {
+export function evaluateGoals({
+  baseline,
+  underAttack,
+  peakMemoryMib,
+  elections,
+}: HostileResult): readonly (readonly string[])[] {
   const slowdown = underAttack.p99Ms / baseline.p99Ms;
   const memory = Math.max(...peakMemoryMib);
-  const goal = (name: string, value: string, limit: string, met: boolean) => [name, value, limit, met ? 'met' : 'missed'];
+  const goal = (name: string, value: string, limit: string, met: boolean) => [
+    name,
+    value,
+    limit,
+    met ? 'met' : 'missed',
+  ];
   return [
     goal('p99 slowdown of small gets', `${formatNumber(slowdown)}×`, `${SLOWDOWN_MAX}×`, slowdown <= SLOWDOWN_MAX),
     goal('peak memory per node, MiB', formatNumber(memory), formatNumber(MEMORY_MIB_MAX), memory <= MEMORY_MIB_MAX),

@@ -50,7 +50,12 @@ export function benchCommand(
   defaults: { readonly rounds: number; readonly seconds: number },
 ): Command {
   return baseCommand(name, description, caseNames)
-    .option('--rounds <number>', 'measurements per system; the median is reported', integerParser(1, 99), defaults.rounds)
+    .option(
+      '--rounds <number>',
+      'measurements per system; the median is reported',
+      integerParser(1, 99),
+      defaults.rounds,
+    )
     .option('--seconds <number>', 'duration of each measurement', integerParser(1, 3_600), defaults.seconds);
 }
 
@@ -62,7 +67,9 @@ export function benchCommand(
 export function baseCommand(name: string, description: string, caseNames: readonly string[]): Command {
   return new Command(`npm run bench:${name} --`)
     .description(description)
-    .option('--only <names>', `run only these cases (comma-separated): ${caseNames.join(', ')}`, (text) => selectNames(caseNames, splitList(text)))
+    .option('--only <names>', `run only these cases (comma-separated): ${caseNames.join(', ')}`, (text) =>
+      selectNames(caseNames, splitList(text)),
+    )
     .option('--json <file>', 'also write the results to this file as JSON')
     .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
@@ -77,7 +84,8 @@ export function baseCommand(name: string, description: string, caseNames: readon
 export function selectNames<T extends string>(names: readonly T[], only: readonly string[] | undefined): readonly T[] {
   if (only === undefined) return names;
   const unknown = only.filter((name) => !(names as readonly string[]).includes(name));
-  if (unknown.length > 0) throw new UsageError(`--only: unknown name ${unknown.join(', ')}; expected one of ${names.join(', ')}`);
+  if (unknown.length > 0)
+    throw new UsageError(`--only: unknown name ${unknown.join(', ')}; expected one of ${names.join(', ')}`);
   if (only.length === 0) throw new UsageError(`--only is empty; expected one or more of ${names.join(', ')}`);
   return names.filter((name) => only.includes(name));
 }

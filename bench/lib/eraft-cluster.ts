@@ -76,7 +76,16 @@ export class EraftCluster {
       const bootstrapArgs = ['--id', String(nodeId), ...(nodes === 1 ? [] : ['--peers', peerList])];
       const joinArgs = ['--join', endpoints.join(','), '--peer-listen', peers[nodeId - 1] ?? ''];
       const membershipArgs = joining ? joinArgs : bootstrapArgs;
-      const args = [...baseArgs, 'serve', '--until-input-ends', ...nodeArgs, ...membershipArgs, '--log-level', 'warn', ...flags];
+      const args = [
+        ...baseArgs,
+        'serve',
+        '--until-input-ends',
+        ...nodeArgs,
+        ...membershipArgs,
+        '--log-level',
+        'warn',
+        ...flags,
+      ];
       return workspace.start(program, args, { env: cleanEnvironment() });
     });
     await Promise.all(cluster.#children.map((child) => waitUntilServing(child)));

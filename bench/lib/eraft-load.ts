@@ -43,7 +43,11 @@ export async function fillEraft(
   await runEraftBench(workspace, cluster, load, []);
 }
 
-export async function runEraftLoad(workspace: Workspace, cluster: EraftCluster, load: EraftLoadOptions): Promise<LoadMetrics> {
+export async function runEraftLoad(
+  workspace: Workspace,
+  cluster: EraftCluster,
+  load: EraftLoadOptions,
+): Promise<LoadMetrics> {
   const serverCpu = CpuMeter.of(cluster.pids);
   const result = await runEraftBench(workspace, cluster, load, ['--no-fill']).finally(() => serverCpu.stop());
   return toLoadMetrics('eraft', result, serverCpu);

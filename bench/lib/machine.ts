@@ -50,7 +50,8 @@ export function fileSystemFromMountInfo(mountInfo: string, dir: string): string 
     if (mountPoint === undefined) continue;
     const containsDir = mountPoint === '/' || dir === mountPoint || dir.startsWith(`${mountPoint}/`);
     // A later mount on the same mount point hides the earlier one.
-    if (containsDir && mountPoint.length >= best.mountPoint.length) best = { mountPoint, type: fileSystemFields.split(' ')[0] ?? 'unknown' };
+    if (containsDir && mountPoint.length >= best.mountPoint.length)
+      best = { mountPoint, type: fileSystemFields.split(' ')[0] ?? 'unknown' };
   }
   return best.type;
 }

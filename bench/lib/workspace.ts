@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { cacheDir } from './competitors.js';
 import { UsageError } from './errors.js';
 import { fileSystemOf } from './machine.js';
-import { ManagedProcess, cpuMicrosOfExitedChildren, type ProcessOptions } from './processes.js';
+import { cpuMicrosOfExitedChildren, ManagedProcess, type ProcessOptions } from './processes.js';
 
 const SIGNAL_EXIT_CODES = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const;
 
@@ -41,7 +41,8 @@ export class Workspace {
     if (parentDir === undefined) removeOrphans(parent);
     this.dir = mkdtempSync(join(parent, `${name}-${process.pid}-`));
     process.once('exit', this.#onExit);
-    for (const signal of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) process.once(signal, this.#onSignal);
+    for (const signal of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[])
+      process.once(signal, this.#onSignal);
   }
 
   /** Starts a process that runs until it is stopped or the benchmark ends. */

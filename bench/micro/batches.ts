@@ -1,8 +1,8 @@
 // Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them.
 import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
-  allocateWriteFrame,
   stampRequest,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,

@@ -2,16 +2,21 @@
 
 import { CommandBuffer, decodeBatchSummary, stampRequest } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeRaftFrame, encodeRaftFrame, stampPeerFrameSequence, type OutgoingMessage } from '../../ts/proto/peer-frames.js';
-import { CONSISTENCY, decodeReadSummary, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
+import {
+  decodeRaftFrame,
+  encodeRaftFrame,
+  type OutgoingMessage,
+  stampPeerFrameSequence,
+} from '../../ts/proto/peer-frames.js';
+import { CONSISTENCY, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
 import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { FrameReader } from '../../ts/transport/frame-reader.js';
 import { BenchError } from '../lib/errors.js';
 import { batchOf, encodeIncrements, encodePuts, putBatches, sampleKeys, VALUE } from './batches.js';
-import { StorageDriver, GROUP } from './storage-driver.js';
-import type { Suite, BenchCase } from './suite.js';
+import { GROUP, StorageDriver } from './storage-driver.js';
+import type { BenchCase, Suite } from './suite.js';
 
 const COUNT = 128;
 const PEER_FRAME_BYTES_MAX = 16 * 1024 * 1024;
@@ -89,7 +94,12 @@ async function responseCases(driver: StorageDriver): Promise<BenchCase[]> {
   const getResults = readAll(driver);
   return [
     { name: `client: response to ${COUNT} puts`, unit: 'frame', unitsPerCall: 1, call: () => readResults(putResults) },
-    { name: `client: response to ${COUNT} increments`, unit: 'frame', unitsPerCall: 1, call: () => readResults(incrementResults) },
+    {
+      name: `client: response to ${COUNT} increments`,
+      unit: 'frame',
+      unitsPerCall: 1,
+      call: () => readResults(incrementResults),
+    },
     { name: `client: response to ${COUNT} gets`, unit: 'frame', unitsPerCall: 1, call: () => readValues(getResults) },
   ];
 }

@@ -80,7 +80,16 @@ export function buildLogRow(mode: LogMode, recordBytes: number, output: string):
   const log = medianOf('log');
   const directOnly = mode === 'direct' ? { bareFdatasync: medianOf('bare-fdatasync') } : {};
   const throughputRatio = ratio(log.perSecond, bare.perSecond);
-  return { suite: 'log', mode, recordBytes, bare, ...directOnly, log, logSequential: medianOf('log-lone'), ratio: throughputRatio };
+  return {
+    suite: 'log',
+    mode,
+    recordBytes,
+    bare,
+    ...directOnly,
+    log,
+    logSequential: medianOf('log-lone'),
+    ratio: throughputRatio,
+  };
 }
 
 /** Compiles the Rust program that takes the measurements, and returns its path. */

@@ -4,8 +4,15 @@
 // interleaved, and each result is the median over the rounds. log-append.ts compares the WAL with a bare write loop.
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { type BenchContext, benchCommand, type CommonOptions, selectNames, runBench, runIfMain } from '../lib/command.js';
-import { formatNumber, renderTable, formatRatio, writeJson } from '../lib/report.js';
+import {
+  type BenchContext,
+  benchCommand,
+  type CommonOptions,
+  runBench,
+  runIfMain,
+  selectNames,
+} from '../lib/command.js';
+import { formatNumber, formatRatio, renderTable, writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { frameSuite } from './frame-suite.js';
 import { getSuite } from './get-suite.js';
@@ -13,10 +20,19 @@ import { buildLogAppend, LOG_MODES, LOG_RECORD_BYTES, type LogRow, measureLogApp
 import { measureCase } from './measure.js';
 import { placementSuite } from './placement-suite.js';
 import { raftSuite } from './raft-suite.js';
-import { applySuite, nativeCallSuite, encodingSuite, verificationSuite } from './storage-suites.js';
-import type { Suite, CaseMetrics } from './suite.js';
+import { applySuite, encodingSuite, nativeCallSuite, verificationSuite } from './storage-suites.js';
+import type { CaseMetrics, Suite } from './suite.js';
 
-const SUITES: readonly Suite[] = [nativeCallSuite, encodingSuite, verificationSuite, applySuite, raftSuite, frameSuite, getSuite, placementSuite];
+const SUITES: readonly Suite[] = [
+  nativeCallSuite,
+  encodingSuite,
+  verificationSuite,
+  applySuite,
+  raftSuite,
+  frameSuite,
+  getSuite,
+  placementSuite,
+];
 const LOG = 'log';
 const NAMES: readonly string[] = [...SUITES.map(({ name }) => name), LOG];
 const QUICK = { rounds: 1, seconds: 0.2 };
@@ -41,7 +57,10 @@ async function measureSuite(suite: Suite, plan: Plan, { workspace }: BenchContex
   mkdirSync(dir);
   const { cases, close } = await suite.open(dir);
   try {
-    const systems = cases.map((benchCase) => ({ name: benchCase.name, measure: () => measureCase(benchCase, plan.seconds) }));
+    const systems = cases.map((benchCase) => ({
+      name: benchCase.name,
+      measure: () => measureCase(benchCase, plan.seconds),
+    }));
     const measured = await measureInterleaved<CaseMetrics>(systems, plan.rounds);
     return cases.flatMap(({ name, unit }) => {
       const metrics = measured[name]?.median;
@@ -92,17 +111,26 @@ function renderLog(rows: readonly LogRow[]): string {
     'p99',
   ];
   const lines = rows.map(({ mode, recordBytes, bare, log, logSequential, ratio }) => [
-    ...[mode, `${recordBytes / 1_024} KiB`, formatNumber(bare.perSecond), formatNumber(log.perSecond), formatRatio(ratio)],
-    ...[bare, log, logSequential].flatMap(({ p50Micros, p99Micros }) => [formatNumber(p50Micros), formatNumber(p99Micros)]),
+    ...[
+      mode,
+      `${recordBytes / 1_024} KiB`,
+      formatNumber(bare.perSecond),
+      formatNumber(log.perSecond),
+      formatRatio(ratio),
+    ],
+    ...[bare, log, logSequential].flatMap(({ p50Micros, p99Micros }) => [
+      formatNumber(p50Micros),
+      formatNumber(p99Micros),
+    ]),
   ]);
   return renderTable(header, lines);
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const command = benchCommand('micro', 'measure individual components of the read and write paths', NAMES, { rounds: 3, seconds: 1 }).option(
-    '--quick',
-    'run one short round as a smoke test; the numbers are not meaningful',
-  );
+  const command = benchCommand('micro', 'measure individual components of the read and write paths', NAMES, {
+    rounds: 3,
+    seconds: 1,
+  }).option('--quick', 'run one short round as a smoke test; the numbers are not meaningful');
   return runBench<MicroOptions>(command, argv, async (options, context) => {
     const selected = selectNames(NAMES, options.only);
     const plan: Plan = options.quick === true ? QUICK : options;

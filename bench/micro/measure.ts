@@ -8,7 +8,10 @@ export async function measureCase(benchCase: BenchCase, seconds: number): Promis
   const halfSeconds = seconds / 2;
   if ('sample' in benchCase) return toCaseMetrics(benchCase, await benchCase.sample(seconds), undefined);
   const rate = await measureRate(benchCase, halfSeconds);
-  const values = 'call' in benchCase ? sampleCalls(benchCase.call, halfSeconds) : await sampleAwaited(benchCase.asyncCall, halfSeconds);
+  const values =
+    'call' in benchCase
+      ? sampleCalls(benchCase.call, halfSeconds)
+      : await sampleAwaited(benchCase.asyncCall, halfSeconds);
   return toCaseMetrics(benchCase, values, rate);
 }
 
@@ -36,7 +39,9 @@ function measureRate(
   seconds: number,
 ): Promise<{ readonly hertz: number; readonly marginPercent: number }> {
   const deferred = 'asyncCall' in benchCase;
-  const body = deferred ? (completion: Deferred) => void benchCase.asyncCall().then(() => completion.resolve()) : benchCase.call;
+  const body = deferred
+    ? (completion: Deferred) => void benchCase.asyncCall().then(() => completion.resolve())
+    : benchCase.call;
   return new Promise((resolve, reject) => {
     const benchmark = new Benchmark(benchCase.name, body, {
       async: true,

@@ -1,7 +1,7 @@
 // Microbenchmarks of the placement planner on a large cluster: 1,000 nodes and 100,000 shards with three replicas each.
-import { planPlacement } from '../../ts/cluster/plan.js';
-import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
-import { statelessSuite, type BenchCase } from './suite.js';
+import { planPlacement } from '../../ts/placement/plan.js';
+import type { PlanNode, PlanShard } from '../../ts/placement/plan-input.js';
+import { type BenchCase, statelessSuite } from './suite.js';
 
 const NODES = 1_000;
 const SHARDS = 100_000;
@@ -9,7 +9,13 @@ const REPLICAS = 3;
 
 function makeNodes(zoneCount: number): PlanNode[] {
   return Array.from({ length: NODES }, (_, i) => {
-    return { id: i + 1, machine: '', zone: zoneCount === 0 ? '' : `zone-${i % zoneCount}`, remainsInCluster: true, isHealthy: true };
+    return {
+      id: i + 1,
+      machine: '',
+      zone: zoneCount === 0 ? '' : `zone-${i % zoneCount}`,
+      remainsInCluster: true,
+      isHealthy: true,
+    };
   });
 }
 

@@ -80,7 +80,8 @@ function newLeader(): RaftNode {
   const raft = newRaftNode(1);
   raft.campaign();
   for (const message of drainReady(raft)) {
-    if (message.type === 'vote') raft.step({ type: 'voteReply', from: message.to, to: 1, term: message.term, granted: true });
+    if (message.type === 'vote')
+      raft.step({ type: 'voteReply', from: message.to, to: 1, term: message.term, granted: true });
   }
   acknowledgeAll(raft);
   if (raft.role !== 'leader') throw new BenchError('the Raft node did not become the leader');
@@ -142,6 +143,11 @@ function readStep(raft: RaftNode): () => number {
 
 export const raftSuite = statelessSuite('raft', () => [
   { name: 'leader: replicate and commit an entry', unit: 'entry', unitsPerCall: 1, call: leaderStep(newLeader()) },
-  { name: 'follower: append and acknowledge an entry', unit: 'entry', unitsPerCall: 1, call: followerStep(newRaftNode(2)) },
+  {
+    name: 'follower: append and acknowledge an entry',
+    unit: 'entry',
+    unitsPerCall: 1,
+    call: followerStep(newRaftNode(2)),
+  },
   { name: 'leader: confirm a ReadIndex round', unit: 'round', unitsPerCall: 1, call: readStep(newLeader()) },
 ]);

@@ -1,8 +1,8 @@
 // Drives the storage engine for one group without Raft: builds records, and appends and applies them in order.
 
 import {
-  openStorage,
   BATCH_HEADER_BYTES,
+  openStorage,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   type Storage,
@@ -79,7 +79,8 @@ export class StorageDriver {
   /** Resolves when all entries up to `index` are applied to RocksDB. */
   async apply(lastIndex: number): Promise<void> {
     const { stateMachine } = this.storage;
-    if (!stateMachine.apply(GROUP, lastIndex, true, true)) await this.#waitUntil(() => stateMachine.appliedIndex(GROUP) >= lastIndex);
+    if (!stateMachine.apply(GROUP, lastIndex, true, true))
+      await this.#waitUntil(() => stateMachine.appliedIndex(GROUP) >= lastIndex);
   }
 
   /** Returns the pending command results. The buffer is reused, so it is valid only until the next call. */

@@ -2,10 +2,10 @@
 // checks and apply.
 
 import { CommandBuffer } from '../../ts/proto/command-batch.js';
-import { RECORD_INFO_LENGTH, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
+import { RECORD_HEADER_BYTES, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../ts/storage/index.js';
 import { batchOf, encodePuts, putBatches, sampleKeys, VALUE } from './batches.js';
-import { StorageDriver, GROUP } from './storage-driver.js';
-import { statelessSuite, type Suite, type BenchCase } from './suite.js';
+import { GROUP, StorageDriver } from './storage-driver.js';
+import { type BenchCase, type Suite, statelessSuite } from './suite.js';
 
 const BATCH_SIZES = [1, 16, 128, 1_024] as const;
 const APPLY_SIZES = [1, 16, 128, 1_024, 8_192] as const;
@@ -35,7 +35,12 @@ export const nativeCallSuite: Suite = {
     const driver = await openWithGroup(dir);
     const { storage } = driver;
     const cases: BenchCase[] = [
-      { name: 'applied(), the cheapest call', unit: 'call', unitsPerCall: 1, call: () => storage.stateMachine.appliedIndex(GROUP) },
+      {
+        name: 'applied(), the cheapest call',
+        unit: 'call',
+        unitsPerCall: 1,
+        call: () => storage.stateMachine.appliedIndex(GROUP),
+      },
       { name: 'poll(), idle', unit: 'call', unitsPerCall: 1, call: () => storage.poll() },
     ];
     return { cases, close: () => driver.close() };

@@ -6,11 +6,11 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  selectNames,
+  integerParser,
   progressLine,
   runBench,
   runIfMain,
-  integerParser,
+  selectNames,
 } from '../lib/command.js';
 import type { LoadMetrics } from '../lib/eraft-load.js';
 import { renderMachine } from '../lib/machine.js';
@@ -18,9 +18,17 @@ import { waitUntilIdle } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { findRedis } from './redis-programs.js';
-import { startRedis, startEraftResp } from './redis-system.js';
-import { CONNECTIONS, PIPELINES, type RedisBenchSystem, type Scenario, startEraft, VALUE_BYTES, WORKLOADS } from './systems.js';
-import { type RedisRow, buildRedisRow, renderRows } from './table.js';
+import { startEraftResp, startRedis } from './redis-system.js';
+import {
+  CONNECTIONS,
+  PIPELINES,
+  type RedisBenchSystem,
+  type Scenario,
+  startEraft,
+  VALUE_BYTES,
+  WORKLOADS,
+} from './systems.js';
+import { buildRedisRow, type RedisRow, renderRows } from './table.js';
 
 const KEYS_DEFAULT = 100_000;
 
@@ -42,7 +50,9 @@ export async function main(argv: readonly string[]): Promise<number> {
 async function bench(options: RedisOptions, context: BenchContext): Promise<number> {
   const { workspace, logProgress, report } = context;
   const workloads = selectNames(WORKLOADS, options.only);
-  const rows = workloads.flatMap((workload) => PIPELINES.map((pipeline) => ({ workload, pipeline, keys: options.keys })));
+  const rows = workloads.flatMap((workload) =>
+    PIPELINES.map((pipeline) => ({ workload, pipeline, keys: options.keys })),
+  );
   const programs = await findRedis(workspace, logProgress);
   const versions: Readonly<Record<string, string>> = { ...report.versions, redis: programs.version };
   const systems = [

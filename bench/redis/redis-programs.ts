@@ -19,7 +19,8 @@ export async function findRedis(workspace: Workspace, logProgress: (text: string
   const found = findInstalled(workspace);
   if (found === undefined) await install(workspace, logProgress);
   const programs = found ?? findInstalled(workspace);
-  if (programs === undefined) throw new BenchError(`redis-server is still missing after the installation; ${INSTALL_HINT}`);
+  if (programs === undefined)
+    throw new BenchError(`redis-server is still missing after the installation; ${INSTALL_HINT}`);
   const { stdout } = await workspace.run(programs.server, ['--version']);
   return { ...programs, version: /\bv=(\S+)/.exec(stdout)?.[1] ?? 'unknown' };
 }

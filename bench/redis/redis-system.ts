@@ -39,7 +39,10 @@ interface RespServer {
  * iteration, before it replies to any of them. AOF rewriting, which by default starts whenever the file has doubled, is
  * disabled. This is the best case for Redis.
  */
-export async function startRedis({ workspace, logProgress }: BenchContext, programs: RedisPrograms): Promise<RedisBenchSystem> {
+export async function startRedis(
+  { workspace, logProgress }: BenchContext,
+  programs: RedisPrograms,
+): Promise<RedisBenchSystem> {
   const dir = join(workspace.dir, 'redis');
   mkdirSync(dir);
   const port = String((await choosePorts(0, 1))[0]);
@@ -58,7 +61,8 @@ export async function startRedis({ workspace, logProgress }: BenchContext, progr
   const respServer: RespServer = { workspace, programs, port, pids: [server.pid] };
   await server.waitUntil(async () => (await runRedisCli(respServer, ['PING'])) === 'PONG');
   const fsyncPolicy = await runRedisCli(respServer, ['CONFIG', 'GET', 'appendfsync']);
-  if (!fsyncPolicy.endsWith('always')) throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${fsyncPolicy}`);
+  if (!fsyncPolicy.endsWith('always'))
+    throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${fsyncPolicy}`);
   return toBenchSystem('redis', respServer, logProgress);
 }
 
@@ -72,10 +76,18 @@ export async function startEraftResp(
   const cluster = await EraftCluster.start(workspace, { nodes, name, flags: ['--redis-listen', '127.0.0.1:0'] });
   const status = (await (await fetch(`http://${await cluster.leaderEndpoint()}/v1/status`)).json()) as ClusterStatus;
   const address = status.nodes.find(({ id }) => id === status.leader)?.redisAddress ?? '';
-  return toBenchSystem(name, { workspace, programs, port: address.split(':')[1] ?? '', pids: cluster.pids }, logProgress);
+  return toBenchSystem(
+    name,
+    { workspace, programs, port: address.split(':')[1] ?? '', pids: cluster.pids },
+    logProgress,
+  );
 }
 
-function toBenchSystem(name: SystemName, respServer: RespServer, logProgress: BenchContext['logProgress']): RedisBenchSystem {
+function toBenchSystem(
+  name: SystemName,
+  respServer: RespServer,
+  logProgress: BenchContext['logProgress'],
+): RedisBenchSystem {
   return {
     name,
     pids: respServer.pids,
@@ -84,7 +96,9 @@ function toBenchSystem(name: SystemName, respServer: RespServer, logProgress: Be
       for (let from = 0; from < keys; from += KEYS_PER_FILL_SCRIPT)
         await runRedisCli(
           respServer,
-          ['EVAL', FILL_SCRIPT, 0, from, Math.min(keys, from + KEYS_PER_FILL_SCRIPT), 'x'.repeat(VALUE_BYTES)].map(String),
+          ['EVAL', FILL_SCRIPT, 0, from, Math.min(keys, from + KEYS_PER_FILL_SCRIPT), 'x'.repeat(VALUE_BYTES)].map(
+            String,
+          ),
         );
       const keyCount = await runRedisCli(respServer, ['DBSIZE']);
       if (Number(keyCount) !== keys) throw new BenchError(`filling ${name} failed: DBSIZE returned ${keyCount}`);
@@ -106,7 +120,11 @@ async function runRedisLoad(respServer: RespServer, scenario: Scenario, seconds:
 }
 
 /** Runs redis-benchmark, which takes an operation count instead of a duration. */
-async function runRedisBenchmark({ workspace, programs, port, pids }: RespServer, scenario: Scenario, operations: number): Promise<LoadMetrics> {
+async function runRedisBenchmark(
+  { workspace, programs, port, pids }: RespServer,
+  scenario: Scenario,
+  operations: number,
+): Promise<LoadMetrics> {
   const count = Math.max(CONNECTIONS * scenario.pipeline, Math.round(operations));
   const options = { p: port, t: scenario.workload === 'put' ? 'set' : 'get', c: CONNECTIONS, P: scenario.pipeline };
   const sizeOptions = { n: count, r: scenario.keys, d: VALUE_BYTES };

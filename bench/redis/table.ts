@@ -1,6 +1,6 @@
 // Builds the result rows of `bench:redis`, and formats them as a table.
 import type { LoadMetrics } from '../lib/eraft-load.js';
-import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable } from '../lib/report.js';
 import type { RoundResults } from '../lib/rounds.js';
 import { ERAFT_SYSTEMS, type Scenario, SYSTEMS, type SystemName } from './systems.js';
 

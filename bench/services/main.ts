@@ -3,19 +3,19 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
 import {
-  type BenchContext,
   type BaseOptions,
+  type BenchContext,
   baseCommand,
+  integerParser,
   runBench,
   runIfMain,
-  integerParser,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { cpuMicrosOf } from '../lib/processes.js';
 import { formatNumber, writeJson } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
-import { steadyPlan } from '../shards/plans.js';
 import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from '../shards/cluster.js';
+import { steadyPlan } from '../shards/plans.js';
 import { SteadyLoad } from '../soak/steady-load.js';
 
 const CASES = ['watch', 'expiry'] as const;
@@ -34,7 +34,10 @@ const VALUE = 'v'.repeat(256);
 const BACKGROUND_RATE = 2_000;
 
 /** Runs `CALLERS` concurrent loops of `call` while `shouldContinue` is true. Returns the number of calls. */
-async function runClosedLoop(shouldContinue: (callCount: number) => boolean, call: (i: number) => Promise<unknown>): Promise<number> {
+async function runClosedLoop(
+  shouldContinue: (callCount: number) => boolean,
+  call: (i: number) => Promise<unknown>,
+): Promise<number> {
   let callCount = 0;
   const caller = async (): Promise<void> => {
     while (shouldContinue(callCount)) await call(callCount++);

@@ -55,7 +55,15 @@ export function renderGoalResults(rows: readonly GoalResult[]): string {
   const lines = rows.map((row) => {
     const formatThreshold = (value: number): string => `${row.betterWhen === 'higher' ? '≥' : '≤'} ${value}${row.unit}`;
     const { caseName, label, value, unit, acceptable, target, details } = row;
-    return [caseName, label, `${formatNumber(value)}${unit}`, formatThreshold(acceptable), formatThreshold(target), verdictOf(row), details];
+    return [
+      caseName,
+      label,
+      `${formatNumber(value)}${unit}`,
+      formatThreshold(acceptable),
+      formatThreshold(target),
+      verdictOf(row),
+      details,
+    ];
   });
   return renderTable(['case', 'metric', 'measured', 'acceptable', 'target', 'verdict', 'details'], lines);
 }

@@ -3,9 +3,9 @@ import type { BenchContext } from '../lib/command.js';
 import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { formatNumber } from '../lib/report.js';
-import { measureInterleaved, type Measurable } from '../lib/rounds.js';
+import { type Measurable, measureInterleaved } from '../lib/rounds.js';
+import { KEY_BYTES, type ShardedCluster, splitEvenly, withCluster } from './cluster.js';
 import { type GoalResult, goalResult } from './goals.js';
-import { splitEvenly, KEY_BYTES, type ShardedCluster, withCluster } from './cluster.js';
 
 export interface LoadOptions {
   readonly shards: number;
@@ -25,7 +25,8 @@ export function measureLoad(options: LoadOptions, context: BenchContext): Promis
       const closedLoop = { connections: 8, inFlight: 64, seconds };
       const saturated = await compare(one, many, closedLoop, options, context);
       const steady = await compare(one, many, { ...closedLoop, rate }, options, context);
-      const formatPair = (a: number, b: number, unit: string): string => `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`;
+      const formatPair = (a: number, b: number, unit: string): string =>
+        `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`;
       const throughput = (name: 'loadSteady' | 'loadThroughput', results: typeof saturated): GoalResult =>
         goalResult(
           name,
@@ -34,7 +35,11 @@ export function measureLoad(options: LoadOptions, context: BenchContext): Promis
         );
       return [
         throughput('loadSteady', steady),
-        goalResult('loadP99', steady.one.p99Ms / steady.many.p99Ms, formatPair(steady.one.p99Ms, steady.many.p99Ms, 'ms')),
+        goalResult(
+          'loadP99',
+          steady.one.p99Ms / steady.many.p99Ms,
+          formatPair(steady.one.p99Ms, steady.many.p99Ms, 'ms'),
+        ),
         throughput('loadThroughput', saturated),
       ];
     }),
@@ -48,12 +53,21 @@ async function compare(
   { rounds }: LoadOptions,
   { workspace, logProgress }: BenchContext,
 ): Promise<{ readonly one: LoadMetrics; readonly many: LoadMetrics }> {
-  const loadOptions = { workload: 'put', warmupSeconds: 1, keys: KEYS, keyBytes: KEY_BYTES, valueBytes: 256, ...loadShape } as const;
+  const loadOptions = {
+    workload: 'put',
+    warmupSeconds: 1,
+    keys: KEYS,
+    keyBytes: KEY_BYTES,
+    valueBytes: 256,
+    ...loadShape,
+  } as const;
   const system = (name: string, { cluster }: ShardedCluster): Measurable<LoadMetrics> => {
     return { name, measure: () => runEraftLoad(workspace, cluster, loadOptions) };
   };
   const results = await measureInterleaved([system('one', one), system('many', many)], rounds, (name, round, metrics) =>
-    logProgress(`load, ${name}, round ${round}: ${formatNumber(metrics.opsPerSecond)}/s, p99 ${formatNumber(metrics.p99Ms)} ms`),
+    logProgress(
+      `load, ${name}, round ${round}: ${formatNumber(metrics.opsPerSecond)}/s, p99 ${formatNumber(metrics.p99Ms)} ms`,
+    ),
   );
   if (results.one === undefined || results.many === undefined) throw new BenchError('no measurements were taken');
   return { one: results.one.median, many: results.many.median };

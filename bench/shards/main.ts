@@ -1,19 +1,19 @@
 // npm run bench:shards: measures the overhead of sharding, and the impact of shard splits and moves.
 import type { Command } from 'commander';
 import {
-  type BenchContext,
   type BaseOptions,
+  type BenchContext,
   baseCommand,
+  integerParser,
   runBench,
   runIfMain,
-  integerParser,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
-import { type SplitMoveOptions, measureMove, measureSplit } from './split-and-move.js';
-import { type ManyGroupsOptions, measureFailover, measureIdleCost, measureRestart } from './many-groups.js';
 import { CASES, type CaseName, type GoalResult, renderGoalResults } from './goals.js';
 import { type LoadOptions, measureLoad } from './load.js';
+import { type ManyGroupsOptions, measureFailover, measureIdleCost, measureRestart } from './many-groups.js';
+import { measureMove, measureSplit, type SplitMoveOptions } from './split-and-move.js';
 
 interface ShardsOptions extends BaseOptions, LoadOptions, ManyGroupsOptions, SplitMoveOptions {
   readonly only?: readonly CaseName[];
@@ -27,10 +27,25 @@ function shardsCommand(): Command {
   )
     .option('--rate <number>', 'puts per second (open loop)', integerParser(4, 1_000_000), 5_000)
     .option('--seconds <number>', 'duration of each measurement', integerParser(1, 3_600), 10)
-    .option('--rounds <number>', 'measurements per cluster in the load case; the median is reported', integerParser(1, 99), 3)
+    .option(
+      '--rounds <number>',
+      'measurements per cluster in the load case; the median is reported',
+      integerParser(1, 99),
+      3,
+    )
     .option('--shards <number>', 'number of shards in the load case', integerParser(2, 10_000), 64)
-    .option('--groups <number>', 'number of groups in the idle, node failure and restart cases', integerParser(2, 10_000), 1_000)
-    .option('--rest <number>', 'seconds to wait before the memory of idle nodes is measured', integerParser(0, 3_600), 120)
+    .option(
+      '--groups <number>',
+      'number of groups in the idle, node failure and restart cases',
+      integerParser(2, 10_000),
+      1_000,
+    )
+    .option(
+      '--rest <number>',
+      'seconds to wait before the memory of idle nodes is measured',
+      integerParser(0, 3_600),
+      120,
+    )
     .option(
       '--megabytes <number>',
       'size of the shard that moves or splits, and of the log in the restart case',

@@ -8,9 +8,9 @@ import { BenchError } from '../lib/errors.js';
 import { rssBytesOf, waitUntilIdle } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
+import { maxCpuPercent, NODES, splitEvenly, withCluster } from './cluster.js';
 import { type GoalResult, goalResult } from './goals.js';
 import { fillPlan, MIB, VALUE_BYTES } from './plans.js';
-import { splitEvenly, NODES, maxCpuPercent, withCluster } from './cluster.js';
 
 export interface ManyGroupsOptions {
   readonly groups: number;
@@ -28,7 +28,10 @@ const FAILOVER_TIMEOUT_MS = 60_000;
 /** After a start, it takes a while until all groups are quiescent. */
 const QUIESCE_TIMEOUT_MS = 120_000;
 
-export function measureIdleCost({ groups, seconds, rest }: ManyGroupsOptions, context: BenchContext): Promise<GoalResult[]> {
+export function measureIdleCost(
+  { groups, seconds, rest }: ManyGroupsOptions,
+  context: BenchContext,
+): Promise<GoalResult[]> {
   return withCluster(context, 'idle', async (store) => {
     const oneGroup = await measureIdleUsage(store.cluster, seconds, rest);
     await splitEvenly(store, groups, KEYS, context.logProgress);
@@ -68,11 +71,18 @@ export function measureFailover({ groups }: ManyGroupsOptions, context: BenchCon
     const started = performance.now();
     await cluster.killNode(victim);
     while ((await countLeaders(survivors)) < groups) {
-      if (performance.now() - started > FAILOVER_TIMEOUT_MS) throw new BenchError('some groups still have no leader after 60 s');
+      if (performance.now() - started > FAILOVER_TIMEOUT_MS)
+        throw new BenchError('some groups still have no leader after 60 s');
       await delay(POLL_MS);
     }
     const ms = performance.now() - started;
-    return [goalResult('death', ms / ELECTION_TIMEOUT_MS, `${formatNumber(ms)} ms; the killed node led ${ledByVictim} of ${groups} groups`)];
+    return [
+      goalResult(
+        'death',
+        ms / ELECTION_TIMEOUT_MS,
+        `${formatNumber(ms)} ms; the killed node led ${ledByVictim} of ${groups} groups`,
+      ),
+    ];
   };
   const run = async (store: Parameters<typeof splitEvenly>[0]): Promise<GoalResult[]> => {
     await splitEvenly(store, groups, KEYS, context.logProgress);

@@ -8,10 +8,10 @@ import type { BenchContext } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
 import { waitUntilIdle } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
-import { SteadyLoad, type LoadTarget } from '../soak/steady-load.js';
+import { type LoadTarget, SteadyLoad } from '../soak/steady-load.js';
+import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from './cluster.js';
 import { type GoalResult, goalResult } from './goals.js';
 import { fillPlan, steadyPlan } from './plans.js';
-import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from './cluster.js';
 
 export interface SplitMoveOptions {
   readonly megabytes: number;
@@ -37,7 +37,10 @@ export function measureSplit(options: SplitMoveOptions, context: BenchContext): 
     await fillHalves(store, options, context);
     const event = (): Promise<unknown> => client.cluster.split(HALF_PREFIXES[1], LONG_TIMEOUT);
     const impact = await measureWriteImpact(client, options, event);
-    return [goalResult('splitGap', impact.gapMs, describeGap(impact)), goalResult('splitP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact))];
+    return [
+      goalResult('splitGap', impact.gapMs, describeGap(impact)),
+      goalResult('splitP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact)),
+    ];
   });
 }
 
@@ -54,7 +57,10 @@ export function measureMove(options: SplitMoveOptions, context: BenchContext): P
     await client.cluster.move(shard, [1], LONG_TIMEOUT);
     await fillHalves(store, options, context);
     const impact = await measureWriteImpact(client, options, () => client.cluster.move(shard, [2], LONG_TIMEOUT));
-    return [goalResult('moveGap', impact.gapMs, describeGap(impact)), goalResult('moveP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact))];
+    return [
+      goalResult('moveGap', impact.gapMs, describeGap(impact)),
+      goalResult('moveP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact)),
+    ];
   });
 }
 
@@ -69,7 +75,9 @@ async function fillHalves(
 ): Promise<void> {
   logProgress(`writing ${megabytes} MB into one shard`);
   const halves = HALF_PREFIXES.map((prefix) => withPrefix(client, prefix));
-  await Promise.all(halves.map((half) => prefillKeys(fillPlan(megabytes / HALF_PREFIXES.length), [half], () => undefined)));
+  await Promise.all(
+    halves.map((half) => prefillKeys(fillPlan(megabytes / HALF_PREFIXES.length), [half], () => undefined)),
+  );
   await waitUntilIdle(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
 }
 
@@ -95,14 +103,20 @@ interface WriteImpact {
 
 const describeGap = ({ gapBeforeMs, seconds, errors }: WriteImpact): string =>
   `baseline ${formatNumber(gapBeforeMs)} ms; finished in ${formatNumber(seconds)} s, ${errors} errors`;
-const describeP99 = ({ p99Ms, p99BeforeMs }: WriteImpact): string => `${formatNumber(p99Ms)} vs ${formatNumber(p99BeforeMs)} ms`;
+const describeP99 = ({ p99Ms, p99BeforeMs }: WriteImpact): string =>
+  `${formatNumber(p99Ms)} vs ${formatNumber(p99BeforeMs)} ms`;
 
 /** Runs `event` under a steady write load, and measures write gaps and latency before and during it. */
-async function measureWriteImpact(client: Client, { rate, seconds }: SplitMoveOptions, event: () => Promise<unknown>): Promise<WriteImpact> {
+async function measureWriteImpact(
+  client: Client,
+  { rate, seconds }: SplitMoveOptions,
+  event: () => Promise<unknown>,
+): Promise<WriteImpact> {
   const trackers = HALF_PREFIXES.map(() => new WriteGapTracker());
   const otherShardRecorder = new Recorder();
   const loads = HALF_PREFIXES.map(
-    (prefix, i) => new SteadyLoad(steadyPlan(rate / 4), [withPrefix(client, prefix)], trackers[i] ?? new WriteGapTracker()),
+    (prefix, i) =>
+      new SteadyLoad(steadyPlan(rate / 4), [withPrefix(client, prefix)], trackers[i] ?? new WriteGapTracker()),
   );
   loads.push(new SteadyLoad(steadyPlan(rate / 2), [withPrefix(client, OTHER_SHARD_PREFIX)], otherShardRecorder));
   const takeLongestGap = (): number => Math.max(...trackers.map((tracker) => tracker.takeStats().longestMs));
@@ -123,7 +137,9 @@ async function measureWriteImpact(client: Client, { rate, seconds }: SplitMoveOp
       p99Ms: otherShardRecorder.takeRecent().p99Us / 1_000,
       p99BeforeMs: before.p99Us / 1_000,
       seconds: eventSeconds,
-      errors: otherShardRecorder.errors + halfStats.flatMap(({ errors: codes }) => Object.values(codes)).reduce((a, b) => a + b, 0),
+      errors:
+        otherShardRecorder.errors +
+        halfStats.flatMap(({ errors: codes }) => Object.values(codes)).reduce((a, b) => a + b, 0),
     };
   } finally {
     await Promise.all(loads.map((load) => load.stop()));

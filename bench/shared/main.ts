@@ -6,10 +6,10 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  selectNames,
+  integerParser,
   runBench,
   runIfMain,
-  integerParser,
+  selectNames,
 } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
@@ -45,7 +45,11 @@ export interface SharedRow {
   readonly putsPerSecond: number[];
 }
 
-async function measure(trial: Trial, options: SharedOptions, { workspace, logProgress }: BenchContext): Promise<SharedRow> {
+async function measure(
+  trial: Trial,
+  options: SharedOptions,
+  { workspace, logProgress }: BenchContext,
+): Promise<SharedRow> {
   const { title, before, during } = TRIALS[trial];
   const start = () => workspace.start(process.execPath, [WORKER_SCRIPT, join(workspace.dir, trial), options.storage]);
   const workers = Array.from({ length: options.processes - 1 }, start);

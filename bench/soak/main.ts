@@ -1,10 +1,18 @@
 // npm run bench:soak: runs three nodes under a steady load, and checks whether memory, disk usage or latency grows.
 import { Command } from 'commander';
-import { type BenchContext, type BaseOptions, runBench, runIfMain, integerParser } from '../lib/command.js';
+import { type BaseOptions, type BenchContext, integerParser, runBench, runIfMain } from '../lib/command.js';
 import { UsageError } from '../lib/errors.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
-import { type Period, type SoakResult, type SoakPlan, runSoak } from './soak.js';
-import { formatAmount, detectDrift, overallVerdict, POINTS_MIN, type Series, type SeriesVerdict, type Verdict } from './verdict.js';
+import { type Period, runSoak, type SoakPlan, type SoakResult } from './soak.js';
+import {
+  detectDrift,
+  formatAmount,
+  overallVerdict,
+  POINTS_MIN,
+  type Series,
+  type SeriesVerdict,
+  type Verdict,
+} from './verdict.js';
 
 const MIB = 1024 * 1024;
 
@@ -17,14 +25,30 @@ interface SoakOptions extends BaseOptions, Omit<SoakPlan, 'periodSeconds' | 'war
 function soakCommand(): Command {
   const KEYS_MAX = 100_000_000; // Keys have 8 digits.
   return new Command('npm run bench:soak --')
-    .description('run three nodes under a steady load of reads and writes, and check for growth in memory, disk usage and latency')
+    .description(
+      'run three nodes under a steady load of reads and writes, and check for growth in memory, disk usage and latency',
+    )
     .option('--minutes <number>', 'duration of the run', integerParser(1, 100_000), 20)
     .option('--period <seconds>', 'interval between reported samples', integerParser(1, 3_600), 60)
-    .option('--warmup <periods>', 'initial periods to exclude from the verdict (default: the first quarter)', integerParser(0))
-    .option('--load <percent>', 'load as a percentage of the closed-loop capacity, which is measured first', integerParser(1, 100), 70)
+    .option(
+      '--warmup <periods>',
+      'initial periods to exclude from the verdict (default: the first quarter)',
+      integerParser(0),
+    )
+    .option(
+      '--load <percent>',
+      'load as a percentage of the closed-loop capacity, which is measured first',
+      integerParser(1, 100),
+      70,
+    )
     .option('--calibrate-seconds <number>', 'duration of the capacity measurement', integerParser(1, 3_600), 20)
     .option('--rate <number>', 'fixed operations per second; overrides --load', integerParser(0), 0)
-    .option('--keys <number>', 'number of distinct keys, which are overwritten repeatedly', integerParser(1, KEYS_MAX), 100_000)
+    .option(
+      '--keys <number>',
+      'number of distinct keys, which are overwritten repeatedly',
+      integerParser(1, KEYS_MAX),
+      100_000,
+    )
     .option('--value-bytes <number>', 'size of each value', integerParser(0, MIB), 256)
     .option('--read-percent <number>', 'percentage of operations that are reads', integerParser(0, 100), 50)
     .option('--connections <number>', 'number of clients, each with its own connection', integerParser(1, 1_024), 16)
@@ -40,7 +64,8 @@ export function planOf(options: SoakOptions): SoakPlan {
   const periods = Math.round((options.minutes * 60) / period);
   if (periods < 1) throw new UsageError(`--period ${period} is longer than --minutes ${options.minutes}`);
   const warmupPeriods = warmup ?? Math.ceil(periods / 4);
-  if (warmupPeriods >= periods) throw new UsageError(`--warmup ${warmupPeriods} must be less than the number of periods (${periods})`);
+  if (warmupPeriods >= periods)
+    throw new UsageError(`--warmup ${warmupPeriods} must be less than the number of periods (${periods})`);
   const calibrateSeconds = options.calibrateSeconds;
   return { ...otherOptions, calibrateSeconds, periodSeconds: period, warmupPeriods, loadPercent: load };
 }

@@ -2,14 +2,14 @@
 // period.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load-generator.js';
+import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
-import { SteadyLoad } from './steady-load.js';
 import { ResourceSampler, type ResourceUsage } from './resource-sampler.js';
+import { SteadyLoad } from './steady-load.js';
 
 const NODE_COUNT = 3;
 const CLUSTER_DIR = 'eraft';
@@ -75,7 +75,11 @@ function benchPlanOf(plan: SoakPlan, endpoints: readonly string[], rate: number)
 }
 
 /** @param onPeriod - Called at the end of each period. */
-export async function runSoak(plan: SoakPlan, context: BenchContext, onPeriod: (period: Period) => void): Promise<SoakResult> {
+export async function runSoak(
+  plan: SoakPlan,
+  context: BenchContext,
+  onPeriod: (period: Period) => void,
+): Promise<SoakResult> {
   const cluster = await EraftCluster.start(context.workspace, { nodes: NODE_COUNT, name: CLUSTER_DIR });
   const connect = (): Promise<Client> => Client.connect(cluster.endpoints, { timeoutMs: 5_000 });
   const clients = await Promise.all(Array.from({ length: plan.connections }, connect));
@@ -83,13 +87,20 @@ export async function runSoak(plan: SoakPlan, context: BenchContext, onPeriod: (
     const closedLoopPlan = benchPlanOf(plan, cluster.endpoints, 0);
     context.logProgress(`filling ${plan.keys} keys`);
     await prefillKeys(closedLoopPlan, clients, () => undefined);
-    const capacity = plan.rate > 0 ? undefined : await measureCapacity(closedLoopPlan, clients, plan.calibrateSeconds, context);
+    const capacity =
+      plan.rate > 0 ? undefined : await measureCapacity(closedLoopPlan, clients, plan.calibrateSeconds, context);
     const targetRate = capacity === undefined ? plan.rate : Math.round((capacity * plan.loadPercent) / 100);
     context.logProgress(`steady load: ${targetRate} operations per second for ${plan.minutes} min`);
     const nodePids = cluster.pids.map((pid, i) => [`node ${i + 1}`, pid] as const);
     const pids = { ...Object.fromEntries(nodePids), client: process.pid };
     const sampler = new ResourceSampler(pids, join(context.workspace.dir, CLUSTER_DIR));
-    const result = await runSteadyLoad(plan, benchPlanOf(plan, cluster.endpoints, targetRate), clients, sampler, onPeriod);
+    const result = await runSteadyLoad(
+      plan,
+      benchPlanOf(plan, cluster.endpoints, targetRate),
+      clients,
+      sampler,
+      onPeriod,
+    );
     return { capacity, targetRate, ...result };
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));

@@ -70,7 +70,8 @@ const SUSTAINED_FRACTION_MIN = 0.95;
  */
 export function overallVerdict(series: readonly SeriesVerdict[], load: AchievedLoad): Verdict {
   if (series.some(({ verdict }) => verdict === 'drift')) return 'drift';
-  if (load.errors > 0 || load.perSecond.some((rate) => rate < SUSTAINED_FRACTION_MIN * load.targetRate)) return 'load not sustained';
+  if (load.errors > 0 || load.perSecond.some((rate) => rate < SUSTAINED_FRACTION_MIN * load.targetRate))
+    return 'load not sustained';
   return series.some(({ verdict }) => verdict === 'too short') ? 'too short' : 'steady';
 }
 

@@ -7,8 +7,8 @@ import { BenchError } from '../lib/errors.js';
 import { cpuMicrosOf } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
 import { measureInterleaved, median } from '../lib/rounds.js';
-import { goal, type GoalResult } from '../shards/goals.js';
-import { NODES, LONG_TIMEOUT_MS, type ShardedCluster } from '../shards/cluster.js';
+import { LONG_TIMEOUT_MS, NODES, type ShardedCluster } from '../shards/cluster.js';
+import { type GoalResult, goal } from '../shards/goals.js';
 
 export interface CallOptions extends CommonOptions {
   readonly callers: number;
@@ -64,9 +64,15 @@ export function measureRepeatedGetMany(store: ShardedCluster, options: CallOptio
   return measureKeySetReads(store, options, NODES.length, 'three recently read keys');
 }
 
-async function measureKeySetReads(store: ShardedCluster, options: CallOptions, keySets: number, label: string): Promise<GoalResult> {
+async function measureKeySetReads(
+  store: ShardedCluster,
+  options: CallOptions,
+  keySets: number,
+  label: string,
+): Promise<GoalResult> {
   const { client } = store;
-  const keysOf = (stride: ShardStride, n: number): string[] => NODES.map((i) => keyIn(n + i * stride, `read/${n % keySets}/${i}`));
+  const keysOf = (stride: ShardStride, n: number): string[] =>
+    NODES.map((i) => keyIn(n + i * stride, `read/${n % keySets}/${i}`));
   const allKeys = Array.from({ length: keySets }, (_, n) => [...keysOf(0, n), ...keysOf(1, n)]).flat();
   await Promise.all(allKeys.map((key) => client.put(key, VALUE)));
   const callCount: [number, number] = [0, 0];
@@ -107,9 +113,17 @@ function twoPuts({ client }: ShardedCluster): Call {
 
 type Comparison = Readonly<Record<'within' | 'across', CallMetrics>>;
 
-function ratioOf({ within, across }: Comparison, name: keyof CallMetrics, unit: string): Pick<GoalResult, 'value' | 'details'> {
-  const formatPair = (metric: keyof CallMetrics): string => `${formatNumber(across[metric])} vs ${formatNumber(within[metric])}`;
-  return { value: across[name] / within[name], details: `${formatPair(name)}${unit}; node CPU ${formatPair('micros')} µs per call` };
+function ratioOf(
+  { within, across }: Comparison,
+  name: keyof CallMetrics,
+  unit: string,
+): Pick<GoalResult, 'value' | 'details'> {
+  const formatPair = (metric: keyof CallMetrics): string =>
+    `${formatNumber(across[metric])} vs ${formatNumber(within[metric])}`;
+  return {
+    value: across[name] / within[name],
+    details: `${formatPair(name)}${unit}; node CPU ${formatPair('micros')} µs per call`,
+  };
 }
 
 async function compare(

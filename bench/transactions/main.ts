@@ -1,11 +1,19 @@
 // npm run bench:transactions: compares calls whose keys span several shards with the same calls within one shard.
-import { type BenchContext, benchCommand, runBench, runIfMain, integerParser } from '../lib/command.js';
+import { type BenchContext, benchCommand, integerParser, runBench, runIfMain } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
-import { type GoalResult, renderGoalResults } from '../shards/goals.js';
 import { withCluster } from '../shards/cluster.js';
-import { type CallOptions, measureContention, measureGetMany, measureRepeatedGetMany, measureLatency, spreadLeaders, measureThroughput } from './calls.js';
-import { type SnapshotScanOptions, measureSnapshotPause } from './snapshot-scan.js';
+import { type GoalResult, renderGoalResults } from '../shards/goals.js';
+import {
+  type CallOptions,
+  measureContention,
+  measureGetMany,
+  measureLatency,
+  measureRepeatedGetMany,
+  measureThroughput,
+  spreadLeaders,
+} from './calls.js';
+import { measureSnapshotPause, type SnapshotScanOptions } from './snapshot-scan.js';
 
 const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
 
@@ -15,12 +23,18 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
   if (selected.some((caseName) => caseName !== 'cut')) {
     await withCluster(context, 'calls', async (store) => {
       await spreadLeaders(store);
-      for (const [caseName, measure] of Object.entries({ throughput: measureThroughput, latency: measureLatency, getMany: measureGetMany, getManyAgain: measureRepeatedGetMany }))
+      for (const [caseName, measure] of Object.entries({
+        throughput: measureThroughput,
+        latency: measureLatency,
+        getMany: measureGetMany,
+        getManyAgain: measureRepeatedGetMany,
+      }))
         if (selected.includes(caseName)) rows.push(await measure(store, options));
       if (selected.includes('contended')) lines.push(await measureContention(store, options));
     });
   }
-  if (selected.includes('cut')) rows.push(await withCluster(context, 'cut', (store) => measureSnapshotPause(store, options, context)));
+  if (selected.includes('cut'))
+    rows.push(await withCluster(context, 'cut', (store) => measureSnapshotPause(store, options, context)));
   process.stdout.write(`\n${[renderMachine(context.report.machine), renderGoalResults(rows), ...lines].join('\n')}\n`);
   writeJson(options.json, { ...context.report, rows, lines });
 }
@@ -28,7 +42,12 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
 export function main(argv: readonly string[]): Promise<number> {
   const description = 'measure the overhead of calls whose keys span several shards';
   const command = benchCommand('transactions', description, CASES, { rounds: 3, seconds: 1 })
-    .option('--callers <number>', 'number of concurrent callers in the throughput case', integerParser(1, 100_000), 1_000)
+    .option(
+      '--callers <number>',
+      'number of concurrent callers in the throughput case',
+      integerParser(1, 100_000),
+      1_000,
+    )
     .option('--shards <number>', 'number of shards in the cross-shard snapshot case', integerParser(2, 1_000), 64)
     .option('--rate <number>', 'puts per second in the cross-shard snapshot case', integerParser(1), 5_000);
   return runBench(command, argv, bench);

@@ -4,9 +4,9 @@ import type { BenchContext, CommonOptions } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
 import { formatNumber } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
-import { goal, type GoalResult } from '../shards/goals.js';
+import { type ShardedCluster, splitEvenly } from '../shards/cluster.js';
+import { type GoalResult, goal } from '../shards/goals.js';
 import { steadyPlan } from '../shards/plans.js';
-import { splitEvenly, type ShardedCluster } from '../shards/cluster.js';
 import { SteadyLoad } from '../soak/steady-load.js';
 
 export interface SnapshotScanOptions extends CommonOptions {
@@ -20,7 +20,11 @@ const DRAIN_MS = 250;
 const SCANS_PER_SECOND = 3;
 
 /** Reports the latency of the slowest put as the pause. Interleaved scans without a snapshot provide the baseline. */
-export async function measureSnapshotPause(store: ShardedCluster, options: SnapshotScanOptions, { logProgress }: BenchContext): Promise<GoalResult> {
+export async function measureSnapshotPause(
+  store: ShardedCluster,
+  options: SnapshotScanOptions,
+  { logProgress }: BenchContext,
+): Promise<GoalResult> {
   const { shards, rate, rounds, seconds } = options;
   const plan = steadyPlan(rate);
   await splitEvenly(store, shards, plan.keys, logProgress);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import Eleventy from '@11ty/eleventy';
 import { ROOT } from '../lib/paths.mjs';
-import { readPages, readMenu } from './pages.mjs';
+import { readMenu, readPages } from './pages.mjs';
 
 const SITE = 'build/site';
 
@@ -26,7 +26,8 @@ function config(eleventy) {
   const add = (url, text, data) => eleventy.addTemplate(`${url}.11ty.js`, () => text, { ...data, permalink: url });
   for (const { url, html, sections } of pages) {
     const position = readingOrder.findIndex((item) => item.url === url);
-    const adjacentPages = position < 0 ? {} : { previous: readingOrder[position - 1], next: readingOrder[position + 1] };
+    const adjacentPages =
+      position < 0 ? {} : { previous: readingOrder[position - 1], next: readingOrder[position + 1] };
     const root = '../'.repeat(url.split('/').length - 1);
     add(url, html, { layout: 'page.njk', url, root, menu, sections, ...adjacentPages });
   }

@@ -48,7 +48,8 @@ export function readPages() {
     const [file, anchor] = link.split('#');
     const target = relative(ROOT, join(ROOT, dirname(from), decodeURI(file)));
     const path = [join(target, 'README.md'), target].find((candidate) => existsSync(join(ROOT, candidate)));
-    if (path === undefined || path.startsWith('..')) throw new Error(`${from} links to ${link}, which does not exist in the repository`);
+    if (path === undefined || path.startsWith('..'))
+      throw new Error(`${from} links to ${link}, which does not exist in the repository`);
     paths.add(path);
     const url = relative(dirname(from), urlOf(path)) + (anchor === undefined ? '' : `#${anchor}`);
     return { url, title: menu.find((item) => item.url === urlOf(path))?.title };

@@ -63,18 +63,21 @@ storeTest('an adapter closes only a store that it opened, and can retry a failed
   assert.equal(await (await open()).has('k'), false);
 });
 
-storeTest('keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact', async (open) => {
-  const store = await open();
-  const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
-  const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
-  const changes = store.watch();
-  await outer.set('brief', 1, 20.5);
-  for await (const { type } of changes) if (type === 'delete') break;
-  assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
-  await outer.set('k', 2);
-  await outer.clear();
-  assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
-});
+storeTest(
+  'keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact',
+  async (open) => {
+    const store = await open();
+    const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
+    const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
+    const changes = store.watch();
+    await outer.set('brief', 1, 20.5);
+    for await (const { type } of changes) if (type === 'delete') break;
+    assert.deepEqual(await inner.setMany([{ key: 'k', value: 1 }]), [true]);
+    await outer.set('k', 2);
+    await outer.clear();
+    assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
+  },
+);
 
 storeTest('unstorage: items, expiry and change events work across two shards and two instances', async (open) => {
   const store = await open();

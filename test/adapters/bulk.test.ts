@@ -1,8 +1,8 @@
 // Tests adapters with reused buffers, and multi-key calls that fail partway.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { EraftLevel } from '../../ts/adapters/level.js';
 import { writeEach } from '../../ts/adapters/bulk.js';
+import { EraftLevel } from '../../ts/adapters/level.js';
 import { Store } from '../../ts/embed/store.js';
 import { withTempDir } from '../support/directories.js';
 

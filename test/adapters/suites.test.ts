@@ -9,7 +9,12 @@ import { storeTest } from '../support/stores.js';
  * Runs a suite in a child process, and returns its output without the passing assertions. Rejects if the suite fails.
  */
 function runSuite(args: readonly string[], env: Record<string, string>): Promise<string> {
-  const options = { cwd: ROOT, env: { ...process.env, ...env, NO_COLOR: '1' }, maxBuffer: 1 << 26, timeout: TEST_TIMEOUT_MS };
+  const options = {
+    cwd: ROOT,
+    env: { ...process.env, ...env, NO_COLOR: '1' },
+    maxBuffer: 1 << 26,
+    timeout: TEST_TIMEOUT_MS,
+  };
   return new Promise((resolve, reject) => {
     execFile(process.execPath, args, options, (error, stdout, stderr) => {
       const output = stdout.replaceAll(/^(# .*\n)*(ok .*\n)+/gm, '') + stderr;

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runInNewContext } from 'node:vm';
 import {
+  assertBytes,
   byteLength,
   compareBytes,
   copyBytes,
-  assertBytes,
   equalBytes,
   isWellFormed,
-  prefixEnd,
   nextKey,
+  prefixEnd,
 } from '../../ts/base/bytes.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';

@@ -102,7 +102,8 @@ test('there is one row per workload, value size and concurrency, except that hot
 
 test('a list of numbers is rejected if it is malformed or out of range', () => {
   assert.deepEqual(integerListParser(4096)('1, 4096'), [1, 4096]);
-  for (const input of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => integerListParser(4096)(input), input);
+  for (const input of ['', '0', '4097', '1,', '1.5', 'x', '-1'])
+    assert.throws(() => integerListParser(4096)(input), input);
 });
 
 function measuredAt(opsPerSecond: number) {

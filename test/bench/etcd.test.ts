@@ -5,7 +5,7 @@ import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
 import { encodeGrpcMessage } from '../../bench/etcd/grpc-caller.js';
 import { main } from '../../bench/etcd/main.js';
 import { buildEtcdRow, renderIdle, renderRows } from '../../bench/etcd/table.js';
-import { type Scenario, buildScenarios, WORKLOADS } from '../../bench/etcd/workloads.js';
+import { buildScenarios, type Scenario, WORKLOADS } from '../../bench/etcd/workloads.js';
 import { BenchError, UsageError } from '../../bench/lib/errors.js';
 import { goldenFile } from '../support/golden.js';
 
@@ -44,7 +44,9 @@ test('tool output that reports errors or has an unknown format is rejected', () 
 });
 
 test('there is one row per workload and concurrency, and the workload with the large store comes last', () => {
-  const names = buildScenarios(WORKLOADS).map(({ workload, inFlight, connections }) => `${workload} ${inFlight}/${connections}`);
+  const names = buildScenarios(WORKLOADS).map(
+    ({ workload, inFlight, connections }) => `${workload} ${inFlight}/${connections}`,
+  );
   assert.deepEqual(names, [
     'put 1/1',
     'put 50/50',

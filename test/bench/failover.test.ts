@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type FailoverRow, summarizeGaps, main, render } from '../../bench/failover/main.js';
+import { type FailoverRow, main, render, summarizeGaps } from '../../bench/failover/main.js';
 
 test('when the leader is killed under writes, the benchmark reports how long writes were unavailable', async () => {
   const tempDir = mkdtempSync(join(tmpdir(), 'eraft-failover-'));

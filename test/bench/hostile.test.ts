@@ -1,7 +1,7 @@
 // Tests how bench:hostile evaluates its goals and parses its options.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type HostileResult, type GetMetrics, main, evaluateGoals } from '../../bench/hostile/main.js';
+import { evaluateGoals, type GetMetrics, type HostileResult, main } from '../../bench/hostile/main.js';
 import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);

@@ -4,12 +4,12 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { benchCommand, selectNames, runBench } from '../../bench/lib/command.js';
+import { benchCommand, runBench, selectNames } from '../../bench/lib/command.js';
 import { cachedBuild } from '../../bench/lib/competitors.js';
 import { UsageError } from '../../bench/lib/errors.js';
 import { fileSystemFromMountInfo } from '../../bench/lib/machine.js';
 import { CpuMeter, cpuMicrosOf, rssBytesOf } from '../../bench/lib/processes.js';
-import { formatNumber, ratio, renderTable, formatRatio } from '../../bench/lib/report.js';
+import { formatNumber, formatRatio, ratio, renderTable } from '../../bench/lib/report.js';
 import { measureInterleaved, median, medianPerMetric } from '../../bench/lib/rounds.js';
 import { Workspace } from '../../bench/lib/workspace.js';
 
@@ -39,8 +39,10 @@ test('systems are measured alternately, and each round starts with a different s
     },
   });
   const reported: string[] = [];
-  const measured = await measureInterleaved([system('a', [1, 5, 3]), system('b', [2, 2, 8])], 3, (name, round, figures) =>
-    reported.push(`${name}${round}:${figures.perSecond}`),
+  const measured = await measureInterleaved(
+    [system('a', [1, 5, 3]), system('b', [2, 2, 8])],
+    3,
+    (name, round, figures) => reported.push(`${name}${round}:${figures.perSecond}`),
   );
   assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
   assert.deepEqual(reported, ['a1:1', 'b1:2', 'b2:2', 'a2:5', 'a3:3', 'b3:8']);
@@ -124,7 +126,11 @@ test('invalid options exit with code 2 without running the benchmark', async () 
   for (const argv of invalid) {
     const command = benchCommand('test', 'a test', ['put'], { rounds: 3, seconds: 5 });
     command.configureOutput({ writeErr: () => undefined });
-    assert.equal(await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')), 2, argv.join(' '));
+    assert.equal(
+      await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')),
+      2,
+      argv.join(' '),
+    );
   }
 });
 
@@ -162,7 +168,10 @@ test('closing a workspace stops its child processes and deletes its directory', 
     const { stdout, cpuMicros } = await workspace.run(process.execPath, ['-e', 'console.log(1)']);
     assert.equal(stdout, '1\n');
     assert.ok(cpuMicros > 0);
-    await assert.rejects(workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']), /exit 3.*why/s);
+    await assert.rejects(
+      workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']),
+      /exit 3.*why/s,
+    );
     assert.ok(sleeper.running && existsSync(workspace.dir));
     await workspace.close();
     assert.ok(!sleeper.running && !existsSync(workspace.dir));

@@ -103,7 +103,10 @@ test('the WAL and the baseline write loop are compared by their medians', () => 
 test('malformed or incomplete output of the WAL benchmark is rejected', () => {
   assert.throws(() => parseAppends('no such disk\n'), /"no such disk"/);
   assert.throws(() => parseAppends(line('bare', 0, 1)), goldenError('row without appends', BenchError));
-  assert.throws(() => buildLogRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
+  assert.throws(
+    () => buildLogRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')),
+    /bare-fdatasync/,
+  );
 });
 
 test('each frame workload succeeds, also when it is run a second time', () =>

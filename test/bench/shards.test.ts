@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { GOALS, type GoalResult, renderGoalResults, goalResult, verdictOf } from '../../bench/shards/goals.js';
+import { GOALS, type GoalResult, goalResult, renderGoalResults, verdictOf } from '../../bench/shards/goals.js';
 import { main } from '../../bench/shards/main.js';
 
 test('a short run reports a finite value for every goal', async () => {

@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { UsageError } from '../../bench/lib/errors.js';
 import { main, planOf, seriesOf } from '../../bench/soak/main.js';
+import { diskBytesOf, ResourceSampler } from '../../bench/soak/resource-sampler.js';
 import { theilSen } from '../../bench/soak/slope.js';
 import type { Period } from '../../bench/soak/soak.js';
-import { formatAmount, detectDrift, overallVerdict, type SeriesVerdict } from '../../bench/soak/verdict.js';
-import { diskBytesOf, ResourceSampler } from '../../bench/soak/resource-sampler.js';
+import { detectDrift, formatAmount, overallVerdict, type SeriesVerdict } from '../../bench/soak/verdict.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -88,7 +88,10 @@ test('in the overall verdict drift takes precedence, and a run that did not sust
   assert.equal(overallVerdict(withVerdicts('steady', 'drift'), { ...sustainedLoad, errors: 1 }), 'drift');
   assert.equal(overallVerdict(withVerdicts('steady', 'too short'), sustainedLoad), 'too short');
   assert.equal(overallVerdict(withVerdicts('steady'), { ...sustainedLoad, errors: 1 }), 'load not sustained');
-  assert.equal(overallVerdict(withVerdicts('steady'), { ...sustainedLoad, perSecond: [1_000, 900] }), 'load not sustained');
+  assert.equal(
+    overallVerdict(withVerdicts('steady'), { ...sustainedLoad, perSecond: [1_000, 900] }),
+    'load not sustained',
+  );
 });
 
 test('warm-up periods are excluded from the series', () => {

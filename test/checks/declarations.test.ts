@@ -22,7 +22,9 @@ test('no declaration needs a TypeScript newer than 5.2', () => {
   const files = reachableDeclarations();
   assert.ok(files.length > 20, files.join());
   // Typed arrays have type parameters only since TypeScript 5.7. Use `OwnedBytes` from ts/base/bytes.ts instead.
-  const incompatible = files.filter((path) => /\b((Big)?(Uint|Int|Float)\w*Array|DataView|Buffer)</.test(readWithoutComments(path)));
+  const incompatible = files.filter((path) =>
+    /\b((Big)?(Uint|Int|Float)\w*Array|DataView|Buffer)</.test(readWithoutComments(path)),
+  );
   assert.deepEqual(incompatible, []);
 });
 

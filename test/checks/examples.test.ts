@@ -67,7 +67,9 @@ test('docs/api.md mentions every public method, option and event', () => {
     for (const name of names) {
       const memberNames = publicMembers(path, name);
       assert.ok(memberNames.length > 0, `found no members of ${name}`);
-      missing.push(...memberNames.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)));
+      missing.push(
+        ...memberNames.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)),
+      );
     }
   }
   assert.deepEqual(missing, []);

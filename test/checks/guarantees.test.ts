@@ -33,7 +33,8 @@ test('every test that docs/guarantees.md cites exists', () => {
     for (const { file, name } of tests) {
       assert.ok(existsSync(join(ROOT, file)), `${file} does not exist`);
       if (name === '') assert.match(file, /^test\/raft\/transcripts\//, `${file} is cited without a test name`);
-      else if (file.endsWith('.rs')) assert.ok(readText(file).includes(`fn ${name}(`), `${file} has no test named ${name}`);
+      else if (file.endsWith('.rs'))
+        assert.ok(readText(file).includes(`fn ${name}(`), `${file} has no test named ${name}`);
       else assert.ok(file.endsWith('.test.ts') && readText(file).includes(name), `${file} has no test named: ${name}`);
     }
   }

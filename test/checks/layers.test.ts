@@ -13,28 +13,29 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   transport: ['tls', 'base', 'proto', 'raft'],
   client: ['tls', 'base', 'proto'],
   doctor: ['base', 'proto'],
+  console: ['base', 'proto', 'doctor'],
   adapters: ['base', 'client'],
-  cluster: ['base', 'proto'],
-  host: ['base', 'proto', 'raft', 'storage', 'transport', 'cluster'],
-  kv: ['tls', 'base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host'],
-  redis: ['tls', 'base', 'proto', 'transport', 'kv', 'client'],
+  placement: ['base', 'proto'],
+  multiraft: ['base', 'proto', 'raft', 'storage', 'transport', 'placement'],
+  kv: ['tls', 'base', 'proto', 'raft', 'storage', 'transport', 'placement', 'multiraft'],
+  'server/redis': ['tls', 'base', 'proto', 'transport', 'kv', 'client'],
   server: [
     'tls',
     'doctor',
-    'redis',
+    'server/redis',
     'base',
     'proto',
     'raft',
     'storage',
     'transport',
-    'cluster',
-    'host',
+    'placement',
+    'multiraft',
     'kv',
     'client',
   ],
-  embed: ['tls', 'base', 'proto', 'raft', 'storage', 'transport', 'cluster', 'host', 'kv', 'client', 'server'],
-  engine: ['base', 'proto', 'kv', 'client', 'embed'],
-  simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'client', 'embed', 'engine'],
+  embed: ['tls', 'base', 'proto', 'raft', 'storage', 'transport', 'placement', 'multiraft', 'kv', 'client', 'server'],
+  'state-machine': ['base', 'proto', 'kv', 'client', 'embed'],
+  simulation: ['base', 'proto', 'storage', 'transport', 'kv', 'client', 'embed', 'state-machine'],
   cli: [
     'doctor',
     'tls',
@@ -43,7 +44,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
     'raft',
     'storage',
     'transport',
-    'host',
+    'multiraft',
     'kv',
     'client',
     'server',
@@ -59,27 +60,27 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
     'raft',
     'storage',
     'transport',
-    'host',
+    'multiraft',
     'kv',
     'client',
     'server',
     'embed',
-    'engine',
+    'state-machine',
     'client.ts',
   ],
   'simulation.ts': ['simulation'],
 };
 
 const ADDON_LOADER = 'ts/storage/native.ts';
-const files = listFiles('ts', ['.ts']);
+const files = listFiles('ts', ['.ts', '.tsx']);
 const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(readText(file))]));
 
 /**
  * Returns the layer of a file: `raft` for `ts/raft/raft-log.ts`. A top-level file such as `ts/client.ts` is its own
- * layer.
+ * layer, and so is the Redis listener within the server.
  */
 function layerOf(file: string): string {
-  return file.split('/')[1] ?? '';
+  return file.startsWith('ts/server/redis/') ? 'server/redis' : (file.split('/')[1] ?? '');
 }
 
 function loadsAddon(specifier: string): boolean {
@@ -146,7 +147,8 @@ test('every file imports only from the layers that its layer may use', () => {
         continue;
       }
       const targetLayer = layerOf(target);
-      if (targetLayer !== layer && !(ALLOWED_IMPORTS[layer] ?? []).includes(targetLayer)) violations.push(`${file} imports ${target}`);
+      if (targetLayer !== layer && !(ALLOWED_IMPORTS[layer] ?? []).includes(targetLayer))
+        violations.push(`${file} imports ${target}`);
     }
   }
   assert.deepEqual(violations, []);
@@ -156,7 +158,9 @@ test('the Raft core imports nothing outside its own directory', () => {
   const outside = [...imports]
     .filter(([file]) => layerOf(file) === 'raft')
     .flatMap(([file, list]) =>
-      list.filter((imported) => !imported.specifier.startsWith('./')).map((imported) => `${file}: ${imported.specifier}`),
+      list
+        .filter((imported) => !imported.specifier.startsWith('./'))
+        .map((imported) => `${file}: ${imported.specifier}`),
     );
   assert.deepEqual(outside, []);
 });

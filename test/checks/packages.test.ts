@@ -42,7 +42,8 @@ test('the range check accepts exactly the ranges that include Node.js 20.19', ()
   for (const range of ['*', '>=20', '^20.17.0 || ^22.13.0 || >= 23.5.0', '>= 10', '20.x || 22.x', '>=20.19']) {
     assert.ok(allowsOldestSupportedNode(range), range);
   }
-  for (const range of ['>=22', '^22.20 || ^24.12', '^20.20.0', '21']) assert.ok(!allowsOldestSupportedNode(range), range);
+  for (const range of ['>=22', '^22.20 || ^24.12', '^20.20.0', '21'])
+    assert.ok(!allowsOldestSupportedNode(range), range);
 });
 
 test('every dependency runs on the oldest Node.js version that eraft supports', () => {

@@ -170,7 +170,10 @@ test('restore: three nodes form a cluster with all the data and a new cluster id
     assert.ok((await client.put('new', 'x')).revision > revision);
     for (const id of restored.ids) {
       const singleEndpoint = await Client.connect([restored.endpoints[id - 1] ?? '']);
-      assert.equal(decodeText(await singleEndpoint.get('key-250', { consistency: 'stale', minRevision: revision })), 'value-250');
+      assert.equal(
+        decodeText(await singleEndpoint.get('key-250', { consistency: 'stale', minRevision: revision })),
+        'value-250',
+      );
       await singleEndpoint.close();
     }
   } finally {
@@ -234,7 +237,11 @@ test('backup and snapshot succeed through a single follower while another node i
     rmSync(path);
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
     assert.equal(snapshotResult.code, EXIT.ok, snapshotResult.stderr);
-    assert.deepEqual(statesIn(snapshotResult.stdout), { [leader]: 'made', [follower]: 'made', [stopped]: 'unreachable' });
+    assert.deepEqual(statesIn(snapshotResult.stdout), {
+      [leader]: 'made',
+      [follower]: 'made',
+      [stopped]: 'unreachable',
+    });
   } finally {
     await cluster.start(stopped);
   }

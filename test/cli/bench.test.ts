@@ -9,7 +9,7 @@ import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js'
 import { LoadGenerator } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
-import { renderResult, buildResult, startInterval } from '../../ts/cli/bench/report.js';
+import { buildResult, renderResult, startInterval } from '../../ts/cli/bench/report.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
 
 const PLAN: BenchPlan = {

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
-import { cleanEnvironment, eraft, CLI_PATH, type CliResult } from '../support/cli.js';
+import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -32,7 +32,8 @@ after(() => rmSync(tempDir, { recursive: true, force: true }));
 
 describe('a local cluster', () => {
   let supervisor: Supervisor;
-  const run = (...args: string[]): Promise<CliResult> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const run = (...args: string[]): Promise<CliResult> =>
+    eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
 
   before(async () => {
     supervisor = new Supervisor(dataDir);

@@ -4,13 +4,13 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
-import { EraftError } from '../../ts/base/errors.js';
 import { closestMatch } from '../../ts/base/closest-match.js';
-import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../../ts/cli/config/load.js';
-import { flagName, OPTIONS, environmentVariableName } from '../../ts/cli/config/options.js';
+import { EraftError } from '../../ts/base/errors.js';
+import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../../ts/cli/config/load.js';
+import { environmentVariableName, flagName, OPTIONS } from '../../ts/cli/config/options.js';
 import { buildServeConfig } from '../../ts/cli/config/serve-config.js';
 import { EXIT, exitCodeOf, UsageError } from '../../ts/cli/exit.js';
-import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { STORAGE_DEFAULTS } from '../../ts/storage/options.js';
 import { goldenFile } from '../support/golden.js';
@@ -86,7 +86,10 @@ test('a missing or malformed file is rejected', () => {
   const toml = usageErrorOf(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
   assertMentions(toml, 'TOML', 2);
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
-  assert.throws(() => buildServeConfig(load({ cacheBytes: '1000000GiB' })), configErrorMentioning('cacheBytes', totalmem()));
+  assert.throws(
+    () => buildServeConfig(load({ cacheBytes: '1000000GiB' })),
+    configErrorMentioning('cacheBytes', totalmem()),
+  );
   assertGolden('malformed JSON', usageErrorOf(() => load({}, {}, file('c.json', '{'))).message);
   assertGolden('JSON that is not an object', usageErrorOf(() => load({}, {}, file('d.json', '[1]'))).message);
 });
@@ -109,7 +112,10 @@ test('an invalid value is rejected with the name of its flag or variable', () =>
   ];
   for (const [name, value] of invalid) {
     assertMentions(usageErrorOf(() => load({ [name]: value })).message, name, flagName(name));
-    assert.match(usageErrorOf(() => load({}, { [environmentVariableName(name)]: value })).message, new RegExp(environmentVariableName(name)));
+    assert.match(
+      usageErrorOf(() => load({}, { [environmentVariableName(name)]: value })).message,
+      new RegExp(environmentVariableName(name)),
+    );
   }
 });
 
@@ -129,9 +135,15 @@ test('an unprotected non-loopback address is rejected without --insecure', () =>
     configErrorMentioning('10.0.0.1:2460', '--auth', '--insecure'),
   );
   const peers = '1=10.0.0.1:2470,2=10.0.0.2:2470';
-  assert.throws(() => buildServeConfig(load({ peers })), configErrorMentioning('10.0.0.1:2470', '--tls-cert', '--insecure'));
+  assert.throws(
+    () => buildServeConfig(load({ peers })),
+    configErrorMentioning('10.0.0.1:2470', '--tls-cert', '--insecure'),
+  );
   assert.equal(buildServeConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
-  assert.match(usageErrorOf(() => buildServeConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
+  assert.match(
+    usageErrorOf(() => buildServeConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice,
+    /--advertise/,
+  );
   for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) buildServeConfig(load({ listen: `${host}:1` }));
 });
 
@@ -149,7 +161,11 @@ test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do 
 test('every storage, node and server setting has an option with the same default', () => {
   const byName = new Map(OPTIONS.map((option) => [option.name, option]));
   assert.equal(byName.size, OPTIONS.length, 'option names must be unique');
-  for (const [name, value] of Object.entries({ ...STORAGE_DEFAULTS, ...DEFAULT_NODE_LIMITS, ...DEFAULT_SERVER_LIMITS })) {
+  for (const [name, value] of Object.entries({
+    ...STORAGE_DEFAULTS,
+    ...DEFAULT_NODE_LIMITS,
+    ...DEFAULT_SERVER_LIMITS,
+  })) {
     assert.ok(byName.has(name), name);
     // The default of pollMicros depends on the machine.
     if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { authNodeTest, ROOT_TOKEN, createUserWithToken } from '../support/access-control.js';
+import { authNodeTest, createUserWithToken, ROOT_TOKEN } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
@@ -20,7 +20,11 @@ test('when no node is reachable, the error suggests eraft serve and --endpoints'
 });
 
 authNodeTest('a forbidden scan or watch suggests a narrower prefix', async ({ store, address }) => {
-  const env = { ...LONG_TIMEOUT, ERAFT_ENDPOINTS: address, ERAFT_TOKEN: await createUserWithToken(store, 'app', { read: ['a/'] }) };
+  const env = {
+    ...LONG_TIMEOUT,
+    ERAFT_ENDPOINTS: address,
+    ERAFT_TOKEN: await createUserWithToken(store, 'app', { read: ['a/'] }),
+  };
   const stderrOf = async (line: string): Promise<string> => (await eraft(line.split(' '), { env })).stderr;
   for (const command of ['scan', 'watch']) {
     const stderr = await stderrOf(command);

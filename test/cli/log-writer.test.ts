@@ -59,9 +59,12 @@ async function countDroppedLines(stderr: 'pipe' | number): Promise<number> {
   return Number(output);
 }
 
-test('when standard error is a pipe that is not read, lines are dropped and the process exits normally', async () => assert.ok((await countDroppedLines('pipe')) > 1_000));
+test('when standard error is a pipe that is not read, lines are dropped and the process exits normally', async () =>
+  assert.ok((await countDroppedLines('pipe')) > 1_000));
 
-test('when standard error is on a full disk, lines are dropped and the process exits normally', { skip: process.platform !== 'linux' && 'needs Linux' }, async () => {
+test('when standard error is on a full disk, lines are dropped and the process exits normally', {
+  skip: process.platform !== 'linux' && 'needs Linux',
+}, async () => {
   const full = openSync('/dev/full', 'w');
   assert.ok((await countDroppedLines(full)) > 10_000);
   closeSync(full);

@@ -9,7 +9,8 @@ import { withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
 
-const votersOf = (nodes: readonly NodeInfo[]): number[] => nodes.filter((node) => node.role === 'voter').map((node) => node.id);
+const votersOf = (nodes: readonly NodeInfo[]): number[] =>
+  nodes.filter((node) => node.role === 'voter').map((node) => node.id);
 
 test('a single node grows to three and a lost node is replaced, without losing a write', { timeout: 180_000 }, () =>
   withTempDir(async (dir) => {

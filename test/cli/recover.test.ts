@@ -8,7 +8,7 @@ import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { cleanEnvironment, eraft, CLI_PATH } from '../support/cli.js';
+import { CLI_PATH, cleanEnvironment, eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, lastLine, maskNumbers, rejectionMessage } from '../support/messages.js';
@@ -34,97 +34,104 @@ async function dryRun(dir: string): Promise<RecoverySummary> {
   return JSON.parse(result.stdout) as RecoverySummary;
 }
 
-test('after two of three nodes are lost under load, the third recovers as a new cluster that other nodes can join', { timeout: 180_000 }, () =>
-  withTempDir(async (tempDir) => {
-    const ids = [1, 2, 3];
-    const ports = new Map(
-      await Promise.all(ids.map(async (id) => [id, [await freePort(), await freePort()]] as const)),
-    );
-    const portsOf = (id: number): [number, number] => (ports.get(id) ?? []) as unknown as [number, number];
-    const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
-    const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
-    const dir = (id: number): string => join(tempDir, `${id}`);
-    const startMember = (id: number, data = dir(id)): Promise<ServerProcess> =>
-      ServerProcess.start(data, ...portsOf(id), '--id', `${id}`, '--peers', peers);
-    const startJoining = (id: number): Promise<ServerProcess> =>
-      ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
-    const [node1, node2, node3] = (await Promise.all(ids.map((id) => startMember(id)))) as [ServerProcess, ServerProcess, ServerProcess];
-
-    const client = (await Client.connect(endpoints, { timeoutMs: 3_000 })).as('utf8', 'utf8');
-    let revision = 0;
-    for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`));
-    const survivor = await Client.connect(endpoints[0] ?? '');
-    // Wait until node 1 has applied all 200 writes.
-    await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
-    await survivor.close();
-    let next = 200;
-    const writer = (async () => {
-      for (; ; next++) await client.put(`key-${next}`, `${next}`);
-    })();
-    await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
-    await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
-    cpSync(dir(2), join(tempDir, 'old-disk'), { recursive: true });
-    for (const id of [2, 3]) rmSync(dir(id), { recursive: true });
-
-    const running = await eraft(['recover', '--data-dir', dir(1), '--yes']);
-    assert.equal(running.code, EXIT.environment, running.stderr);
-    assert.match(running.stderr, /ERAFT_DATA_LOCKED/);
-    await node1.stop();
-
-    const before = await dryRun(dir(1));
-    assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.cluster !== '' && before.kept === null);
-    assert.deepEqual([before.id, before.others.map(({ id }) => id)], [1, [2, 3]]);
-    const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
-    assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
-    assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
-    assert.match(unconfirmed.stderr, /--yes/);
-    assert.deepEqual(await dryRun(dir(1)), before, 'an unconfirmed recovery must change nothing');
-    const recovered = await eraft(['recover', '--data-dir', dir(1), '--yes']);
-    assert.equal(recovered.code, EXIT.ok, recovered.stderr);
-    assert.match(recovered.stdout, /before-recovery/);
-
-    const first = await startMember(1); // Started with the same flags as before the recovery.
-    const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
-    assert.notEqual(newClient.clusterId, before.cluster);
-    const newKv = newClient.as('utf8', 'utf8');
-    let recoveredKeys = 0;
-    while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
-    assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
-    assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
-    assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
-
-    const oldMember = await startMember(2, join(tempDir, 'old-disk'));
-    await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
-    await oldMember.stop('SIGKILL');
-    await startJoining(2);
-    const last = await startJoining(3);
-    for (;;) {
-      const nodes = await newClient.cluster.nodes();
-      assert.ok(
-        nodes.every(({ id }) => id === 1 || id > 3),
-        'node ids must not be reused',
+test(
+  'after two of three nodes are lost under load, the third recovers as a new cluster that other nodes can join',
+  { timeout: 180_000 },
+  () =>
+    withTempDir(async (tempDir) => {
+      const ids = [1, 2, 3];
+      const ports = new Map(
+        await Promise.all(ids.map(async (id) => [id, [await freePort(), await freePort()]] as const)),
       );
-      if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
-    }
-    await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
+      const portsOf = (id: number): [number, number] => (ports.get(id) ?? []) as unknown as [number, number];
+      const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
+      const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
+      const dir = (id: number): string => join(tempDir, `${id}`);
+      const startMember = (id: number, data = dir(id)): Promise<ServerProcess> =>
+        ServerProcess.start(data, ...portsOf(id), '--id', `${id}`, '--peers', peers);
+      const startJoining = (id: number): Promise<ServerProcess> =>
+        ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
+      const [node1, node2, node3] = (await Promise.all(ids.map((id) => startMember(id)))) as [
+        ServerProcess,
+        ServerProcess,
+        ServerProcess,
+      ];
 
-    // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
-    await newClient.cluster.remove(5);
-    await last.waitForLog(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
-    await Promise.all([last.stop(), first.stop()]);
-    for (const [id, label] of [
-      [3, 'removed replica'],
-      [1, 'majority is alive'],
-    ] as const) {
-      const refused = await eraft(['recover', '--data-dir', dir(id), '--yes']);
-      assert.equal(refused.code, EXIT.usage);
-      const [problem = ''] = (await dryRun(dir(id))).problems;
-      assertGolden(label, maskNumbers(problem));
-      assertMentions(refused.stderr, problem);
-    }
-    await client.close();
-    await newKv.close();
-  }),
+      const client = (await Client.connect(endpoints, { timeoutMs: 3_000 })).as('utf8', 'utf8');
+      let revision = 0;
+      for (let i = 0; i < 200; i++) ({ revision } = await client.put(`key-${i}`, `${i}`));
+      const survivor = await Client.connect(endpoints[0] ?? '');
+      // Wait until node 1 has applied all 200 writes.
+      await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
+      await survivor.close();
+      let next = 200;
+      const writer = (async () => {
+        for (; ; next++) await client.put(`key-${next}`, `${next}`);
+      })();
+      await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
+      await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
+      cpSync(dir(2), join(tempDir, 'old-disk'), { recursive: true });
+      for (const id of [2, 3]) rmSync(dir(id), { recursive: true });
+
+      const running = await eraft(['recover', '--data-dir', dir(1), '--yes']);
+      assert.equal(running.code, EXIT.environment, running.stderr);
+      assert.match(running.stderr, /ERAFT_DATA_LOCKED/);
+      await node1.stop();
+
+      const before = await dryRun(dir(1));
+      assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.cluster !== '' && before.kept === null);
+      assert.deepEqual([before.id, before.others.map(({ id }) => id)], [1, [2, 3]]);
+      const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
+      assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
+      assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
+      assert.match(unconfirmed.stderr, /--yes/);
+      assert.deepEqual(await dryRun(dir(1)), before, 'an unconfirmed recovery must change nothing');
+      const recovered = await eraft(['recover', '--data-dir', dir(1), '--yes']);
+      assert.equal(recovered.code, EXIT.ok, recovered.stderr);
+      assert.match(recovered.stdout, /before-recovery/);
+
+      const first = await startMember(1); // Started with the same flags as before the recovery.
+      const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
+      assert.notEqual(newClient.clusterId, before.cluster);
+      const newKv = newClient.as('utf8', 'utf8');
+      let recoveredKeys = 0;
+      while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
+      assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
+      assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
+      assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
+
+      const oldMember = await startMember(2, join(tempDir, 'old-disk'));
+      await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
+      await oldMember.stop('SIGKILL');
+      await startJoining(2);
+      const last = await startJoining(3);
+      for (;;) {
+        const nodes = await newClient.cluster.nodes();
+        assert.ok(
+          nodes.every(({ id }) => id === 1 || id > 3),
+          'node ids must not be reused',
+        );
+        if (nodes.filter(({ role }) => role === 'voter').length === 3) break;
+      }
+      await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
+
+      // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
+      await newClient.cluster.remove(5);
+      await last.waitForLog(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
+      await Promise.all([last.stop(), first.stop()]);
+      for (const [id, label] of [
+        [3, 'removed replica'],
+        [1, 'majority is alive'],
+      ] as const) {
+        const refused = await eraft(['recover', '--data-dir', dir(id), '--yes']);
+        assert.equal(refused.code, EXIT.usage);
+        const [problem = ''] = (await dryRun(dir(id))).problems;
+        assertGolden(label, maskNumbers(problem));
+        assertMentions(refused.stderr, problem);
+      }
+      await client.close();
+      await newKv.close();
+    }),
 );
 
 /** Creates a standalone store with 100 keys in `dir`. */
@@ -142,35 +149,40 @@ async function countKeys(dir: string): Promise<number> {
   return count;
 }
 
-test('a recovery that is killed at any step can be repeated, and both the old and the new data are complete', { timeout: 180_000 }, () =>
-  withTempDir(async (tempDir) => {
-    const origin = join(tempDir, 'origin');
-    await createFilledStore(origin);
-    for (const killAtPath of [
-      'recovering',
-      'recovering/restoring',
-      'recovering/store',
-      'recovering/identity',
-      'recovered',
-    ]) {
-      const dir = join(tempDir, killAtPath.replace('/', '-'));
-      mkdirSync(dir, { mode: 0o700 });
-      cpSync(origin, dir, { recursive: true });
-      const child = spawn(process.execPath, [CLI_PATH, 'recover', '--data-dir', dir, '--yes'], { env: cleanEnvironment() });
-      const ended = once(child, 'exit');
-      while (child.exitCode === null && !existsSync(join(dir, killAtPath))) await new Promise(setImmediate);
-      child.kill('SIGKILL');
-      await ended;
-      const retry = await eraft(['recover', '--data-dir', dir, '--yes']);
-      assert.equal(retry.code, EXIT.ok, `${killAtPath}: ${retry.stderr}`);
-      assert.equal(await countKeys(dir), 100, killAtPath);
-      assert.equal(await countKeys(join(dir, 'before-recovery')), 100, 'the old data must be kept');
-      assert.deepEqual(
-        readdirSync(dir).filter((name) => name.startsWith('recover')),
-        [],
-      );
-    }
-  }),
+test(
+  'a recovery that is killed at any step can be repeated, and both the old and the new data are complete',
+  { timeout: 180_000 },
+  () =>
+    withTempDir(async (tempDir) => {
+      const origin = join(tempDir, 'origin');
+      await createFilledStore(origin);
+      for (const killAtPath of [
+        'recovering',
+        'recovering/restoring',
+        'recovering/store',
+        'recovering/identity',
+        'recovered',
+      ]) {
+        const dir = join(tempDir, killAtPath.replace('/', '-'));
+        mkdirSync(dir, { mode: 0o700 });
+        cpSync(origin, dir, { recursive: true });
+        const child = spawn(process.execPath, [CLI_PATH, 'recover', '--data-dir', dir, '--yes'], {
+          env: cleanEnvironment(),
+        });
+        const ended = once(child, 'exit');
+        while (child.exitCode === null && !existsSync(join(dir, killAtPath))) await new Promise(setImmediate);
+        child.kill('SIGKILL');
+        await ended;
+        const retry = await eraft(['recover', '--data-dir', dir, '--yes']);
+        assert.equal(retry.code, EXIT.ok, `${killAtPath}: ${retry.stderr}`);
+        assert.equal(await countKeys(dir), 100, killAtPath);
+        assert.equal(await countKeys(join(dir, 'before-recovery')), 100, 'the old data must be kept');
+        assert.deepEqual(
+          readdirSync(dir).filter((name) => name.startsWith('recover')),
+          [],
+        );
+      }
+    }),
 );
 
 test("recovery is rejected for a directory without data, and while an earlier recovery's old data is still there", () =>

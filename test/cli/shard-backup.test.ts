@@ -48,89 +48,99 @@ async function startFirstNode(dir: string): Promise<[ServerProcess, Client]> {
   return [server, await Client.connect(`127.0.0.1:${client}`)];
 }
 
-test('a cluster with four shards keeps all keys through backup and restore, and through recovery from one node', { timeout: 180_000 }, () =>
-  withTempDir(async (directory) => {
-    const [dir, file, truncated] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(directory, name)) as [
-      string,
-      string,
-      string,
-    ];
-    await withShards(dir, 3, async (endpoints) => {
-      const result = await eraft(['backup', file, '--endpoints', endpoints]);
-      assert.equal(result.code, EXIT.ok, result.stderr);
-      assertMentions(result.stdout, 4, KEYS.length);
-      assertGolden('backup', maskNumbers(result.stdout));
-    });
-    const { snapshots } = JSON.parse((await eraft(['inspect', file, '--json'])).stdout) as InspectedBackup;
-    assert.deepEqual(
-      snapshots.map(({ start }) => Buffer.from(start, 'hex').toString()),
-      ['', '9', 'i', 'r'],
-    );
+test(
+  'a cluster with four shards keeps all keys through backup and restore, and through recovery from one node',
+  { timeout: 180_000 },
+  () =>
+    withTempDir(async (directory) => {
+      const [dir, file, truncated] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(directory, name)) as [
+        string,
+        string,
+        string,
+      ];
+      await withShards(dir, 3, async (endpoints) => {
+        const result = await eraft(['backup', file, '--endpoints', endpoints]);
+        assert.equal(result.code, EXIT.ok, result.stderr);
+        assertMentions(result.stdout, 4, KEYS.length);
+        assertGolden('backup', maskNumbers(result.stdout));
+      });
+      const { snapshots } = JSON.parse((await eraft(['inspect', file, '--json'])).stdout) as InspectedBackup;
+      assert.deepEqual(
+        snapshots.map(({ start }) => Buffer.from(start, 'hex').toString()),
+        ['', '9', 'i', 'r'],
+      );
 
-    const [first, second] = snapshots.map(({ bytes }) => bytes);
-    writeFileSync(truncated, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
-    const refused = await eraft(['restore', truncated, '--data-dir', join(directory, 'never')]);
-    assert.equal(refused.code, EXIT.environment, refused.stdout);
-    assertMentions(refused.stderr, '"i"');
-    assertGolden('restore of an incomplete backup', refused.stderr);
-    assertGolden('inspect of an incomplete backup', cellsOf((await eraft(['inspect', truncated])).stdout, /"i"/).join(' | '));
+      const [first, second] = snapshots.map(({ bytes }) => bytes);
+      writeFileSync(truncated, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
+      const refused = await eraft(['restore', truncated, '--data-dir', join(directory, 'never')]);
+      assert.equal(refused.code, EXIT.environment, refused.stdout);
+      assertMentions(refused.stderr, '"i"');
+      assertGolden('restore of an incomplete backup', refused.stderr);
+      assertGolden(
+        'inspect of an incomplete backup',
+        cellsOf((await eraft(['inspect', truncated])).stdout, /"i"/).join(' | '),
+      );
 
-    const restored = await eraft(['restore', file, '--data-dir', join(directory, 'restored')]);
-    assert.equal(restored.code, EXIT.ok, restored.stderr);
-    const store = await Store.open({ dir: join(directory, 'restored') });
-    assert.equal(await keysOf(store), KEYS.join(''));
-    assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
-    await store.close();
+      const restored = await eraft(['restore', file, '--data-dir', join(directory, 'restored')]);
+      assert.equal(restored.code, EXIT.ok, restored.stderr);
+      const store = await Store.open({ dir: join(directory, 'restored') });
+      assert.equal(await keysOf(store), KEYS.join(''));
+      assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
+      await store.close();
 
-    const recovered = await eraft(['recover', '--data-dir', join(dir, 'replica-1'), '--yes']);
-    assert.equal(recovered.code, EXIT.ok, recovered.stderr);
-    assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
-    const [server, client] = await startFirstNode(dir);
-    assert.equal(await keysOf(client), KEYS.join(''));
-    const { shards } = await client.cluster.split('k'); // The recovered store has one shard, and can be split again.
-    assert.equal(shards.length, 2);
-    assert.equal(await keysOf(client), KEYS.join(''));
-    await client.close();
-    await server.stop();
-  }),
+      const recovered = await eraft(['recover', '--data-dir', join(dir, 'replica-1'), '--yes']);
+      assert.equal(recovered.code, EXIT.ok, recovered.stderr);
+      assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
+      const [server, client] = await startFirstNode(dir);
+      assert.equal(await keysOf(client), KEYS.join(''));
+      const { shards } = await client.cluster.split('k'); // The recovered store has one shard, and can be split again.
+      assert.equal(shards.length, 2);
+      assert.equal(await keysOf(client), KEYS.join(''));
+      await client.close();
+      await server.stop();
+    }),
 );
 
-test('recovery names the shards that the node has no replica of, and drops them only with --force', { timeout: 180_000 }, () =>
-  withTempDir(async (dir) => {
-    let missingStart = '';
-    await withShards(dir, 4, async (endpoints) => {
-      const client = await Client.connect(endpoints.split(','));
-      for (;;) {
-        const { shards } = await client.cluster.shards();
-        const missingShards = shards.filter(({ nodes }) => !nodes.includes(1));
-        const { nodes } = await client.status();
-        // Node 1 learns of the removal of its replica slightly later.
-        const replicaCount = nodes.find(({ id }) => id === 1)?.shardsHeld;
-        const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
-        const isSettled = areSettled && replicaCount === 4 - missingShards.length;
-        if (isSettled && missingShards.length === 1) missingStart = Buffer.from(missingShards[0]?.start ?? '').toString();
-        if (isSettled && missingShards.length === 1) break;
-        await new Promise((resolve) => setTimeout(resolve, 100));
-      }
+test(
+  'recovery names the shards that the node has no replica of, and drops them only with --force',
+  { timeout: 180_000 },
+  () =>
+    withTempDir(async (dir) => {
+      let missingStart = '';
+      await withShards(dir, 4, async (endpoints) => {
+        const client = await Client.connect(endpoints.split(','));
+        for (;;) {
+          const { shards } = await client.cluster.shards();
+          const missingShards = shards.filter(({ nodes }) => !nodes.includes(1));
+          const { nodes } = await client.status();
+          // Node 1 learns of the removal of its replica slightly later.
+          const replicaCount = nodes.find(({ id }) => id === 1)?.shardsHeld;
+          const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
+          const isSettled = areSettled && replicaCount === 4 - missingShards.length;
+          if (isSettled && missingShards.length === 1)
+            missingStart = Buffer.from(missingShards[0]?.start ?? '').toString();
+          if (isSettled && missingShards.length === 1) break;
+          await new Promise((resolve) => setTimeout(resolve, 100));
+        }
+        await client.close();
+      });
+      const directory = join(dir, 'replica-1');
+      const refused = await eraft(['recover', '--data-dir', directory, '--yes']);
+      assert.equal(refused.code, EXIT.usage, refused.stdout);
+      assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));
+      // The missing shard differs between runs, and the first and the last one are described differently.
+      const dryRun = await eraft(['recover', '--data-dir', directory, '--dry-run', '--json']);
+      const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
+      assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
+      assertMentions(refused.stderr, ...problems);
+      const forced = await eraft(['recover', '--data-dir', directory, '--yes', '--force']);
+      assert.equal(forced.code, EXIT.ok, forced.stderr);
+      const [server, client] = await startFirstNode(dir);
+      const remainingKeys = KEYS.filter((key) => !isInShard(missingStart, key));
+      assert.equal(await keysOf(client), remainingKeys.join(''));
       await client.close();
-    });
-    const directory = join(dir, 'replica-1');
-    const refused = await eraft(['recover', '--data-dir', directory, '--yes']);
-    assert.equal(refused.code, EXIT.usage, refused.stdout);
-    assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));
-    // The missing shard differs between runs, and the first and the last one are described differently.
-    const dryRun = await eraft(['recover', '--data-dir', directory, '--dry-run', '--json']);
-    const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
-    assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
-    assertMentions(refused.stderr, ...problems);
-    const forced = await eraft(['recover', '--data-dir', directory, '--yes', '--force']);
-    assert.equal(forced.code, EXIT.ok, forced.stderr);
-    const [server, client] = await startFirstNode(dir);
-    const remainingKeys = KEYS.filter((key) => !isInShard(missingStart, key));
-    assert.equal(await keysOf(client), remainingKeys.join(''));
-    await client.close();
-    await server.stop();
-  }),
+      await server.stop();
+    }),
 );
 
 /** Returns true if `key` belongs to the shard that starts at `start`. */

@@ -8,7 +8,7 @@ import { splitPoints } from '../../ts/cli/cluster/split.js';
 import { formatKey } from '../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
-import { eraft, type CliResult } from '../support/cli.js';
+import { type CliResult, eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
@@ -38,7 +38,8 @@ test('a key is shown as text, quoted, in hex or truncated, depending on its cont
 describe('five nodes with four shards', { timeout: 180_000 }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
   let supervisor: Supervisor;
-  const run = (...args: string[]): Promise<CliResult> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const run = (...args: string[]): Promise<CliResult> =>
+    eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
   const json = async <T>(...args: string[]): Promise<T> => {
     const result = await run(...args, '--json');
     assert.equal(result.code, 0, result.stderr);
@@ -98,7 +99,10 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assertMentions(lastLine(forcedMove.stderr), id, 4);
     assertGolden('forced move to one node', maskNumbers(lastLine(forcedMove.stderr)));
     const leadResult = await run('shard', 'lead', id, '4');
-    assertGolden('pinned shard with a chosen leader', cellsOf(leadResult.stdout, new RegExp(`^${id} +m `)).at(-1) ?? '');
+    assertGolden(
+      'pinned shard with a chosen leader',
+      cellsOf(leadResult.stdout, new RegExp(`^${id} +m `)).at(-1) ?? '',
+    );
     const released = await json<ShardList>('shard', 'release', id);
     assert.equal(released.shards.find((candidate) => candidate.id === shard.id)?.pinned, false);
     const before = await json<ShardList>('shard', 'list', '--at', String(split.number));

@@ -12,7 +12,9 @@ import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-test('a shard that exceeds the size limit splits without failing concurrent writes', { timeout: 120_000 }, async (t) => {
+test('a shard that exceeds the size limit splits without failing concurrent writes', {
+  timeout: 120_000,
+}, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
   const supervisor = new Supervisor(dir);
   t.after(async () => {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
-import { mergeStatuses, formatStatus } from '../../ts/cli/commands/status.js';
+import { formatStatus, mergeStatuses } from '../../ts/cli/commands/status.js';
 import { EXIT } from '../../ts/cli/exit.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
@@ -35,7 +35,10 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
         featureLevelMax: 2,
         term: 7,
         logBytes: 3 * 1024 ** 2,
-        peers: [peer(2, { replicationState: 'snapshot', beyondRetention: true }), peer(3, { replicationState: 'probe', beyondRetention: true })],
+        peers: [
+          peer(2, { replicationState: 'snapshot', beyondRetention: true }),
+          peer(3, { replicationState: 'probe', beyondRetention: true }),
+        ],
       },
       {
         ...{ id: 2, address: 'h2:2', reachable: true, role: 'unknown', version: '1.2.9', featureLevelMax: 1 },
@@ -52,10 +55,18 @@ test('the node that still has the data is shown, even if most other nodes were w
   const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
   const uninitializedView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
-  const survivorView: ClusterStatus = { clusterId: 'c', leader: null, nodes: [unreachable(1), unreachable(2), survivor] };
+  const survivorView: ClusterStatus = {
+    clusterId: 'c',
+    leader: null,
+    nodes: [unreachable(1), unreachable(2), survivor],
+  };
   const best = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
   assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), best);
-  const otherCluster: ClusterStatus = { clusterId: 'd', leader: 1, nodes: [{ ...wiped(1), role: 'leader' }, unreachable(3)] };
+  const otherCluster: ClusterStatus = {
+    clusterId: 'd',
+    leader: 1,
+    nodes: [{ ...wiped(1), role: 'leader' }, unreachable(3)],
+  };
   assert.deepEqual(mergeStatuses([survivorView, otherCluster]), otherCluster);
 });
 

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
+import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 
 /** Runs `eraft cluster` as a child process and collects its output. */
 export class Supervisor {

@@ -7,12 +7,12 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/connection-frames.js';
-import { FRAME, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
+import { encodeFrame, FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { GroupModel } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, maskNumbers } from '../support/messages.js';
 import { CLUSTER_ID, FakeNode, welcomeFrom } from './fake-node.js';
-import { connect, toClose, startFakeNode } from './socket-helpers.js';
+import { connect, startFakeNode, toClose } from './socket-helpers.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

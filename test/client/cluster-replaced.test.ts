@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import type { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { Client } from '../../ts/client/client.js';
-import type { Dial } from '../../ts/client/network/node-socket.js';
+import type { Dial } from '../../ts/client/transport/node-socket.js';
 import { encodeWelcome } from '../../ts/proto/connection-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { goldenFile } from '../support/golden.js';

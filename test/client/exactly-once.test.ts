@@ -65,7 +65,8 @@ async function run(seed: number): Promise<void> {
       writes.push({ key, call: track(kv.put(key, 'v', options)) });
       if (controller !== undefined) clock.after(randomInt(200), () => controller.abort());
     }
-    if (random() < 0.3 && delayedFrames.length > 0) model.handle(delayedFrames.splice(randomInt(delayedFrames.length), 1)[0] ?? Buffer.alloc(0));
+    if (random() < 0.3 && delayedFrames.length > 0)
+      model.handle(delayedFrames.splice(randomInt(delayedFrames.length), 1)[0] ?? Buffer.alloc(0));
     if (random() < 0.05 && transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
     if (random() < 0.3 && !transport.isUp) transport.up();
     if (expiresSessions && random() < 0.03) model.sessions.delete(pick([...model.sessions.keys()]) ?? 0);
@@ -82,13 +83,21 @@ async function run(seed: number): Promise<void> {
   assert.equal(clock.timerCount, 0);
 }
 
-function checkOutcomes(writes: readonly IssuedWrite[], applied: readonly { readonly key: string; readonly revision: number }[]): void {
+function checkOutcomes(
+  writes: readonly IssuedWrite[],
+  applied: readonly { readonly key: string; readonly revision: number }[],
+): void {
   const revisionsByKey = new Map<string, number[]>();
   for (const { key, revision } of applied) revisionsByKey.set(key, [...(revisionsByKey.get(key) ?? []), revision]);
   for (const { key, call } of writes) {
     const revisions = revisionsByKey.get(key) ?? [];
     assert.ok(revisions.length <= 1, `${key} was applied ${revisions.length} times`);
-    if (call.state === 'fulfilled') assert.deepEqual([call.value?.revision], revisions, `${key} was acknowledged, so it must be applied at the returned revision`);
+    if (call.state === 'fulfilled')
+      assert.deepEqual(
+        [call.value?.revision],
+        revisions,
+        `${key} was acknowledged, so it must be applied at the returned revision`,
+      );
     else {
       assert.equal(call.state, 'rejected', `the write to ${key} never settled`);
       assert.ok(EraftError.is(call.error), String(call.error));

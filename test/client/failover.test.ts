@@ -8,7 +8,7 @@ import { encodeError, encodeWelcome } from '../../ts/proto/connection-frames.js'
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { GroupModel } from '../support/client/model.js';
 import { FakeNode, welcomeFrom } from './fake-node.js';
-import { connect, toClose, startFakeNode } from './socket-helpers.js';
+import { connect, startFakeNode, toClose } from './socket-helpers.js';
 
 test('after a connection breaks, the client reconnects and each write is applied once', async () => {
   const server = await startFakeNode();

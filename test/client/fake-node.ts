@@ -3,8 +3,14 @@ import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { LIMITS } from '../../ts/base/limits.js';
-import { SOCKET_PATH } from '../../ts/client/network/endpoints.js';
-import { decodeHello, encodeLeader, encodeWelcome, type Hello, type Welcome } from '../../ts/proto/connection-frames.js';
+import { SOCKET_PATH } from '../../ts/client/transport/endpoints.js';
+import {
+  decodeHello,
+  encodeLeader,
+  encodeWelcome,
+  type Hello,
+  type Welcome,
+} from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { GroupModel } from '../support/client/model.js';
 

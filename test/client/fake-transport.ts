@@ -146,7 +146,10 @@ export function createFixture(options: Partial<KeyValueClientOptions> = {}): Fix
   return createFixtureFor(new GroupModel(), options);
 }
 
-export function createFixtureFor<M extends FrameHandler>(model: M, options: Partial<KeyValueClientOptions> = {}): Fixture<M> {
+export function createFixtureFor<M extends FrameHandler>(
+  model: M,
+  options: Partial<KeyValueClientOptions> = {},
+): Fixture<M> {
   const transport = new FakeTransport(model);
   const clock = new VirtualClock();
   const kv = new KeyValueClient({ transport, clock, keepAliveClock: clock, random: () => 0.5, ...options });

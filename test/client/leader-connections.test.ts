@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { NetworkTransport } from '../../ts/client/network/network-transport.js';
-import type { Dial } from '../../ts/client/network/node-socket.js';
-import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
+import { NetworkTransport } from '../../ts/client/transport/network-transport.js';
+import type { Dial } from '../../ts/client/transport/node-socket.js';
+import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/connection-frames.js';
-import { FRAME, frameBody, encodeFrame } from '../../ts/proto/frame.js';
+import { encodeFrame, FRAME, frameBody } from '../../ts/proto/frame.js';
 import { ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeFrom } from './fake-node.js';
@@ -47,9 +47,18 @@ async function connected() {
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
   const options = { endpoints: ['node:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
-  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: noop });
+  const transport = new NetworkTransport(
+    { ...options, clock, random: () => 0.5, dial },
+    { ...listener, onPermanentFailure: noop },
+  );
   const onFrame = (bytes: Uint8Array): void => void frames.push(bytes[0] ?? 0);
-  transport.open({ onUp: noop, onDown: noop, onEnded: noop, onFrame, onRequestsLost: (requests) => void lost.push(...requests) });
+  transport.open({
+    onUp: noop,
+    onDown: noop,
+    onEnded: noop,
+    onFrame,
+    onRequestsLost: (requests) => void lost.push(...requests),
+  });
   await clock.advance(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
     transport.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().frame(0, 0, 0))));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/network/message-reader.js';
+import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/transport/message-reader.js';
 import { fc } from '../support/fast-check.js';
 
 type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
@@ -66,7 +66,9 @@ test('any chunking of the stream yields the sent messages in order', () => {
       const frames: Buffer[] = [];
       const expected: ReaderEvent[] = [];
       for (const { binary, payload, splitPoints, ping, lengthBytes } of sent) {
-        const ends = [...splitPoints.map((splitPoint) => splitPoint % (payload.length + 1)), payload.length].sort((a, b) => a - b);
+        const ends = [...splitPoints.map((splitPoint) => splitPoint % (payload.length + 1)), payload.length].sort(
+          (a, b) => a - b,
+        );
         ends.forEach((end, i) => {
           const opcode = i > 0 ? OPCODE.continuation : binary ? OPCODE.binary : OPCODE.text;
           frames.push(frame(opcode, payload.subarray(ends[i - 1] ?? 0, end), i === ends.length - 1, lengthBytes));
@@ -115,10 +117,18 @@ const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['ping longer than 125 bytes', frame(OPCODE.ping, new Uint8Array(126)), 1002],
   ['fragmented ping', frame(OPCODE.ping, new Uint8Array(1), false), 1002],
   ['continuation without a first fragment', continuation(1), 1002],
-  ['new message inside a fragmented message', Buffer.concat([firstFragment(1), frame(OPCODE.binary, new Uint8Array(1))]), 1002],
+  [
+    'new message inside a fragmented message',
+    Buffer.concat([firstFragment(1), frame(OPCODE.binary, new Uint8Array(1))]),
+    1002,
+  ],
   ['message one byte over the limit', frame(OPCODE.binary, new Uint8Array(BYTES_MAX + 1)).subarray(0, 10), 1009],
   ['length above 2^53', Buffer.of(0x82, 127, 255, 255, 255, 255, 255, 255, 255, 255), 1009],
-  ['two fragments that together exceed the limit', Buffer.concat([firstFragment(BYTES_MAX), continuation(1).subarray(0, 2)]), 1009],
+  [
+    'two fragments that together exceed the limit',
+    Buffer.concat([firstFragment(BYTES_MAX), continuation(1).subarray(0, 2)]),
+    1009,
+  ],
   ['close frame with a one-byte payload', frame(OPCODE.close, Buffer.of(3)), 1002],
   ['close frame with a reserved code', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
   ['close frame whose reason is not UTF-8', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import { NetworkTransport } from '../../ts/client/network/network-transport.js';
-import type { Dial } from '../../ts/client/network/node-socket.js';
+import { NetworkTransport } from '../../ts/client/transport/network-transport.js';
+import type { Dial } from '../../ts/client/transport/node-socket.js';
 import { encodeWelcome } from '../../ts/proto/connection-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeFrom } from './fake-node.js';
@@ -28,7 +28,10 @@ test('after a leader change, clients reconnect gradually and use the old node un
   const transports = Array.from({ length: 100 }, () => {
     const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
     const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
-    const transport = new NetworkTransport({ ...options, clock, random, dial }, { ...listener, onPermanentFailure: noop });
+    const transport = new NetworkTransport(
+      { ...options, clock, random, dial },
+      { ...listener, onPermanentFailure: noop },
+    );
     transport.open(NO_EVENTS);
     return transport;
   });
@@ -51,7 +54,10 @@ test('after a leader change, clients reconnect gradually and use the old node un
     const tick = Math.floor((at - startMs) / 10);
     perTick.set(tick, (perTick.get(tick) ?? 0) + 1);
   }
-  assert.ok(Math.max(...perTick.values()) <= 20, `too many connection attempts in one 10 ms interval: ${[...perTick.values()].join(', ')}`);
+  assert.ok(
+    Math.max(...perTick.values()) <= 20,
+    `too many connection attempts in one 10 ms interval: ${[...perTick.values()].join(', ')}`,
+  );
   for (const transport of transports) transport.close();
 });
 
@@ -65,7 +71,10 @@ test('a member list from a node without a leader does not remove known endpoints
   };
   const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
   const options = { endpoints: ['old:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
-  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: noop });
+  const transport = new NetworkTransport(
+    { ...options, clock, random: () => 0.5, dial },
+    { ...listener, onPermanentFailure: noop },
+  );
   transport.updateEndpoints('new:4,new:5,new:6', true);
   transport.updateEndpoints('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
   transport.open(NO_EVENTS);
@@ -85,7 +94,13 @@ test('a pinned connection stays on its node, and moves to the leader after it is
     return { send: noop, ping: noop, close: () => void closed.push(address), terminate: noop };
   };
   const connected: string[] = [];
-  const listener = { onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop, onPermanentFailure: noop };
+  const listener = {
+    onDisconnected: noop,
+    onConnectFailed: noop,
+    onLeader: noop,
+    onEnded: noop,
+    onPermanentFailure: noop,
+  };
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
@@ -127,7 +142,13 @@ test('the client leaves a removed node even if the first attempt to reach the on
     return { send: noop, ping: noop, close: noop, terminate: noop };
   };
   const connected: string[] = [];
-  const listener = { onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop, onPermanentFailure: noop };
+  const listener = {
+    onDisconnected: noop,
+    onConnectFailed: noop,
+    onLeader: noop,
+    onEnded: noop,
+    onPermanentFailure: noop,
+  };
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
   const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });

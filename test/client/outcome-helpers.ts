@@ -1,7 +1,7 @@
 // Helpers for tests that check the outcome of a failed call.
 import assert from 'node:assert/strict';
 import { EraftError } from '../../ts/base/errors.js';
-import { type Fixture, createFixture, type Tracked } from './fake-transport.js';
+import { createFixture, type Fixture, type Tracked } from './fake-transport.js';
 
 /** Creates a client that already has a session, so that the next frame is the first batch of the test. */
 export async function fixtureWithSession(): Promise<Fixture> {

@@ -7,7 +7,7 @@ import { decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch
 import { frameBody } from '../../ts/proto/frame.js';
 import { assertMentions } from '../support/messages.js';
 import { track } from './fake-transport.js';
-import { fixtureWithSession, errorSummary } from './outcome-helpers.js';
+import { errorSummary, fixtureWithSession } from './outcome-helpers.js';
 
 const NOT_LEADER = new EraftError('ERAFT_NOT_LEADER', 'ask 2', { leader: { id: 2, address: '127.0.0.1:2461' } });
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
@@ -94,7 +94,9 @@ test('after one attempt with an unknown outcome, later rejections do not make th
 test('every retry of a batch has the same body', async () => {
   const { kv, transport, clock } = await fixtureWithSession();
   transport.actionFor = (_frame, index) =>
-    index < 4 ? ([NOT_LEADER, OUTCOME_UNKNOWN, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request') : 'respond';
+    index < 4
+      ? ([NOT_LEADER, OUTCOME_UNKNOWN, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request')
+      : 'respond';
   const put = track(kv.increment('k'));
   await clock.advance(300);
   transport.down(UNAVAILABLE);
@@ -200,7 +202,13 @@ test('if stored results were discarded, a put returns its revision and other wri
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   transport.deliver(
-    encodeFrame(FRAME.writeReply, 1, request, 0, buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 })),
+    encodeFrame(
+      FRAME.writeReply,
+      1,
+      request,
+      0,
+      buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 }),
+    ),
   );
   await clock.runUntilIdle();
   assert.deepEqual(put.value, { revision: 40 });
@@ -210,7 +218,8 @@ test('if stored results were discarded, a put returns its revision and other wri
 
 test('a non-retryable error rejects only its own batch, and later batches succeed', async () => {
   const { kv, model, transport, clock } = await fixtureWithSession();
-  transport.actionFor = (_frame, index) => (index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'respond');
+  transport.actionFor = (_frame, index) =>
+    index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'respond';
   const bad = track(kv.put('bad', ''));
   await clock.endTurn();
   const good = track(kv.put('good', ''));
@@ -273,7 +282,13 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
   transport.deliver(
-    encodeFrame(FRAME.writeReply, 1, request, 0, buildResultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results })),
+    encodeFrame(
+      FRAME.writeReply,
+      1,
+      request,
+      0,
+      buildResultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results }),
+    ),
   );
   await clock.runUntilIdle();
   assert.deepEqual(put.value, { revision: 9 });
@@ -287,7 +302,11 @@ test('a failed transaction whose entries did not fit in the response is retried 
       [1, 0],
     ],
   );
-  assert.equal(swap.state, 'pending', 'the retry must stay pending: the model never received the first batch and reports a gap');
+  assert.equal(
+    swap.state,
+    'pending',
+    'the retry must stay pending: the model never received the first batch and reports a gap',
+  );
 });
 
 test('an admin request pins the connection to its node until it times out', async () => {

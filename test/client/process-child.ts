@@ -13,7 +13,8 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
       { address: '127.0.0.1', family: 4 },
     ];
     type LookupCallback = (error: null, found: typeof addresses) => void;
-    dns.lookup = ((_name: string, _options: unknown, callback: LookupCallback) => callback(null, addresses)) as typeof dns.lookup;
+    dns.lookup = ((_name: string, _options: unknown, callback: LookupCallback) =>
+      callback(null, addresses)) as typeof dns.lookup;
     const client = await Client.connect(address.replace('127.0.0.1', 'two.localhost'));
     await client.put('a', '1');
   },

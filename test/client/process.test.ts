@@ -13,7 +13,9 @@ async function runInChild(scenario: string, prepare: (server: FakeNode) => void 
   prepare(server);
   try {
     const program = fileURLToPath(new URL('./process-child.js', import.meta.url));
-    const child = spawn(process.execPath, [program, scenario, server.address], { stdio: ['ignore', 'pipe', 'inherit'] });
+    const child = spawn(process.execPath, [program, scenario, server.address], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    });
     let stdout = '';
     child.stdout.on('data', (text) => {
       stdout += text;
@@ -25,7 +27,9 @@ async function runInChild(scenario: string, prepare: (server: FakeNode) => void 
   }
 }
 
-test('an idle client lets the process exit even if the first address of a host name refused the connection', { timeout: 60_000 }, async () => {
+test('an idle client lets the process exit even if the first address of a host name refused the connection', {
+  timeout: 60_000,
+}, async () => {
   assert.equal(await runInChild('dualStack'), 'dualStack done\n');
 });
 

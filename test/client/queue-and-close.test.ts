@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { createFixture, track } from './fake-transport.js';
-import { fixtureWithSession, errorSummary } from './outcome-helpers.js';
+import { errorSummary, fixtureWithSession } from './outcome-helpers.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
+import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeReadSummary } from '../../ts/proto/read-batch.js';
 import { buildReadResult } from '../support/result-encoders.js';
-import { type Fixture, createFixture, track } from './fake-transport.js';
+import { createFixture, type Fixture, track } from './fake-transport.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 
@@ -164,7 +164,9 @@ test('a response that does not match its request fails the connection, and the r
   const get = track(kv.as('utf8', 'utf8').get('a'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
-  transport.deliver(encodeFrame(FRAME.readReply, 1, request, 0, buildReadResult(9, [{ present: false }, { present: false }])));
+  transport.deliver(
+    encodeFrame(FRAME.readReply, 1, request, 0, buildReadResult(9, [{ present: false }, { present: false }])),
+  );
   assert.equal(transport.failures[0]?.code, 'ERAFT_BAD_REQUEST');
   assert.equal(get.state, 'pending');
   transport.actionFor = () => 'respond';

@@ -7,7 +7,7 @@ import type { ScanOptions } from '../../ts/client/key-value.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
-import { type Fixture, createFixture } from './fake-transport.js';
+import { createFixture, type Fixture } from './fake-transport.js';
 
 const KEYS = ['a', 'b', 'b1', 'b2', 'c', '\u{10ffff}'];
 
@@ -107,7 +107,9 @@ test('without a snapshot, each page reads current data that is no older than the
     await fixture.clock.runUntilIdle();
   }
   assert.deepEqual(seen, ['a', 'b', 'b1', 'b9', 'c', '\u{10ffff}']);
-  const minRevisions = fixture.transport.sent.filter((f) => f[0] === FRAME.scan).map((f) => decodeScanRequest(frameBody(f)).minRevision);
+  const minRevisions = fixture.transport.sent
+    .filter((f) => f[0] === FRAME.scan)
+    .map((f) => decodeScanRequest(frameBody(f)).minRevision);
   assert.deepEqual(minRevisions.slice(0, 2), [0, 7]);
   assert.ok((minRevisions[2] ?? 0) > 7);
 });
@@ -154,7 +156,11 @@ test('a snapshot scan fails with ERAFT_SNAPSHOT_LOST after a reconnect', async (
   fixture.transport.up();
   const sent = fixture.transport.sent.length;
   await assert.rejects(scan.next(), { code: 'ERAFT_SNAPSHOT_LOST', retryable: true });
-  assert.equal(fixture.transport.sent.length, sent, 'no request may be sent: another node may use the same read snapshot id');
+  assert.equal(
+    fixture.transport.sent.length,
+    sent,
+    'no request may be sent: another node may use the same read snapshot id',
+  );
 });
 
 test('the first page of a snapshot scan is retried if its response is lost', async () => {
@@ -207,7 +213,9 @@ test('modifying a returned key does not change the position of the scan', async 
 });
 
 test('a scan of a random range over random keys matches the same range of a sorted array', async () => {
-  const key = fc.uint8Array({ minLength: 1, maxLength: 3, max: 3 }).map((k) => k.map((byte) => (byte === 3 ? 255 : byte)));
+  const key = fc
+    .uint8Array({ minLength: 1, maxLength: 3, max: 3 })
+    .map((k) => k.map((byte) => (byte === 3 ? 255 : byte)));
   const bound = fc.option(
     fc.uint8Array({ maxLength: 3, max: 3 }).map((k) => k.map((byte) => (byte === 3 ? 255 : byte))),
     { nil: undefined },

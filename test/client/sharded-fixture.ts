@@ -2,7 +2,7 @@
 import type { KeyValue } from '../../ts/client/key-value.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
-import { type Fixture, createFixtureFor, type Tracked, track } from './fake-transport.js';
+import { createFixtureFor, type Fixture, type Tracked, track } from './fake-transport.js';
 
 export interface ShardedFixture extends Fixture<FakeCluster> {
   readonly text: KeyValue<string, string>;

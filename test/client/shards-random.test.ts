@@ -16,7 +16,7 @@ import { decodeBatchKind } from '../../ts/proto/txn.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import type { AppliedCommand } from '../support/client/model.js';
 import { consecutiveSeeds } from '../support/seeds.js';
-import { type Fixture, createFixtureFor, type Tracked, track } from './fake-transport.js';
+import { createFixtureFor, type Fixture, type Tracked, track } from './fake-transport.js';
 
 const SEEDS = consecutiveSeeds(100);
 
@@ -72,10 +72,19 @@ class RandomRun {
       if (this.random() >= faultRate) return 'respond';
       const isCrossShard = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide';
       if (isCrossShard && this.random() < 0.5)
-        return new EraftError('ERAFT_UNAVAILABLE', 'injected error: cannot lock keys', { shard: cluster.groupOf(this.pick(KEYS)) });
-      if (this.random() < 0.5) return this.pick(['drop response', new EraftError(this.pick(NOT_APPLIED_CODES), 'injected error: not applied')]);
+        return new EraftError('ERAFT_UNAVAILABLE', 'injected error: cannot lock keys', {
+          shard: cluster.groupOf(this.pick(KEYS)),
+        });
+      if (this.random() < 0.5)
+        return this.pick([
+          'drop response',
+          new EraftError(this.pick(NOT_APPLIED_CODES), 'injected error: not applied'),
+        ]);
       this.#delayedFrames.push(frame);
-      return this.pick(['drop request', new EraftError(this.pick(UNKNOWN_OUTCOME_CODES), 'injected error: outcome unknown')]);
+      return this.pick([
+        'drop request',
+        new EraftError(this.pick(UNKNOWN_OUTCOME_CODES), 'injected error: outcome unknown'),
+      ]);
     };
     for (let step = 0; step < 120; step++) {
       for (let n = this.randomInt(5); n > 0; n--) this.#write(this.issued.length + 1);
@@ -100,7 +109,8 @@ class RandomRun {
     while (this.#delayedFrames.length > 0) this.#deliverDelayedFrame();
     // A scan requests its next page from a promise callback, which the virtual clock does not wait for.
     for (let i = 0; i < 500 && this.scans.some(({ state }) => state === 'pending'); i++) await clock.advance(1);
-    for (const put of last) assert.equal(put.state, 'fulfilled', `writes must succeed after the network has healed: ${String(put.error)}`);
+    for (const put of last)
+      assert.equal(put.state, 'fulfilled', `writes must succeed after the network has healed: ${String(put.error)}`);
     assert.deepEqual(
       [this.scans.filter(({ state }) => state === 'pending').length, clock.timerCount],
       [0, 0],
@@ -120,7 +130,13 @@ class RandomRun {
     const choice = this.randomInt(20);
     if (choice === 0 && this.#usesDeleteRange) {
       const [first = '', end = ''] = [key, other].sort();
-      const call = kv.deleteRange({ gt: first, lt: end, limit: id * LIMIT_STEP, reverse: this.random() < 0.5, ...options });
+      const call = kv.deleteRange({
+        gt: first,
+        lt: end,
+        limit: id * LIMIT_STEP,
+        reverse: this.random() < 0.5,
+        ...options,
+      });
       this.#record(id, call, (candidate) => candidate > first && candidate < end);
     } else if (choice < 4 && key !== other) {
       const call = kv.transact(
@@ -179,7 +195,8 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
     assert.deepEqual(acknowledged, inOrder, `the writes to ${key} must be applied in call order`);
     for (const { id, call, touches } of issued) {
       if (!touches(key)) continue;
-      if (call.state === 'fulfilled') assert.ok(ids.includes(id), `write ${id} to ${key} was acknowledged but not applied`);
+      if (call.state === 'fulfilled')
+        assert.ok(ids.includes(id), `write ${id} to ${key} was acknowledged but not applied`);
       else {
         assert.equal(call.state, 'rejected', `write ${id} never settled`);
         assert.ok(EraftError.is(call.error), String(call.error));

@@ -9,7 +9,13 @@ import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
 import { track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
-import { collectAll, groupsSentTo, type ShardedFixture, runUntilSettled, createShardedFixture } from './sharded-fixture.js';
+import {
+  collectAll,
+  createShardedFixture,
+  groupsSentTo,
+  runUntilSettled,
+  type ShardedFixture,
+} from './sharded-fixture.js';
 
 const KEYS = ['a', 'b', 'f', 'g', 'm', 'n', 't', 'u'];
 const SPLITS = ['f', 'm', 't'];
@@ -34,7 +40,11 @@ test('a scan across shards respects direction, limit and bounds', async () => {
   assert.deepEqual(await scanKeys(fixture, { gte: 'b', lt: 'm', reverse: true }), ['g', 'f', 'b']);
   fixture.transport.sent.length = 0;
   assert.deepEqual(await scanKeys(fixture, { prefix: 'm' }), ['m']);
-  assert.deepEqual(groupsSentTo(fixture, 'scan'), [fixture.model.groupOf('m')], 'only shards that overlap the range may be queried');
+  assert.deepEqual(
+    groupsSentTo(fixture, 'scan'),
+    [fixture.model.groupOf('m')],
+    'only shards that overlap the range may be queried',
+  );
   const pages = await collectAll(fixture, fixture.text.scan({ gt: 'a' }).pages());
   assert.deepEqual(
     pages.value?.map((page) => page.map(({ key }) => key)),
@@ -98,7 +108,10 @@ test('deleteRange across shards returns the total count and the last revision', 
     const fixture = await createShardedFixture(KEYS, ...SPLITS);
     const { value, error } = await runUntilSettled(fixture, fixture.kv.deleteRange(options));
     assert.equal(error, undefined);
-    assert.deepEqual([value?.count, value?.revision], [KEYS.length - remainingKeys.length, fixture.model.applied.at(-1)?.revision]);
+    assert.deepEqual(
+      [value?.count, value?.revision],
+      [KEYS.length - remainingKeys.length, fixture.model.applied.at(-1)?.revision],
+    );
     assert.equal((await scanKeys(fixture))?.join(''), remainingKeys, JSON.stringify(options));
   }
 });
@@ -124,12 +137,14 @@ test('writes that are queued after a deleteRange keep their order when their sha
   await fixture.clock.runUntilIdle();
   fixture.model.split('r');
   void track(fixture.kv.get('t')); // This read gets a stale-route error, which refreshes the shard map.
-  while (groupsSentTo(fixture, 'shards').length < 2) await fixture.clock.endTurn().then(() => new Promise(setImmediate));
+  while (groupsSentTo(fixture, 'shards').length < 2)
+    await fixture.clock.endTurn().then(() => new Promise(setImmediate));
   await new Promise(setImmediate);
   // After the split, the shard of this key no longer overlaps the first deletion.
   const put = track(fixture.kv.put('u', 'new'));
   fixture.transport.actionFor = () => 'respond';
-  for (const frame of fixture.transport.sent.filter((sent) => sent[0] === FRAME.write)) fixture.transport.respondAsync(frame);
+  for (const frame of fixture.transport.sent.filter((sent) => sent[0] === FRAME.write))
+    fixture.transport.respondAsync(frame);
   await fixture.clock.advance(100);
   assert.deepEqual([first.value?.count, second.value?.count, put.state], [5, 2, 'fulfilled']);
   assert.deepEqual(await scanKeys(fixture), ['a', 'u']);
@@ -147,10 +162,19 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
   assert.deepEqual(errorSummary(partial), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
   assertMentions(String(partial.error), 3, 'too many');
   const noneDeleted = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
-  assert.deepEqual(errorSummary(noneDeleted), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had no keys left to delete');
-  fixture.transport.actionFor = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond');
+  assert.deepEqual(
+    errorSummary(noneDeleted),
+    ['ERAFT_OUT_OF_RANGE', 'not-applied', false],
+    'the first shard had no keys left to delete',
+  );
+  fixture.transport.actionFor = (frame) =>
+    frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond';
   const timedOut = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: '' }));
   assert.deepEqual(errorSummary(timedOut), ['ERAFT_TIMEOUT', 'unknown', false]);
   fixture.transport.actionFor = () => 'respond';
-  assert.equal((await runUntilSettled(fixture, fixture.kv.put('m', ''))).state, 'fulfilled', 'the failed deletion must not block later writes');
+  assert.equal(
+    (await runUntilSettled(fixture, fixture.kv.put('m', ''))).state,
+    'fulfilled',
+    'the failed deletion must not block later writes',
+  );
 });

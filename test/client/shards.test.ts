@@ -5,13 +5,16 @@ import { EraftError } from '../../ts/base/errors.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { TEST_LIMITS, track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
-import { groupsSentTo, runUntilSettled, createShardedFixture } from './sharded-fixture.js';
+import { createShardedFixture, groupsSentTo, runUntilSettled } from './sharded-fixture.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no quorum');
 
 test('a client of a single shard never requests the shard map', async () => {
   const fixture = await createShardedFixture([]);
-  await runUntilSettled(fixture, Promise.all([fixture.kv.put('a', '1'), fixture.kv.get('a'), fixture.kv.deleteRange({ gte: '' })]));
+  await runUntilSettled(
+    fixture,
+    Promise.all([fixture.kv.put('a', '1'), fixture.kv.get('a'), fixture.kv.deleteRange({ gte: '' })]),
+  );
   assert.deepEqual(groupsSentTo(fixture, 'shards'), []);
 });
 
@@ -25,7 +28,10 @@ test('after the first stale route, writes and reads go directly to their shard',
   );
   assert.deepEqual(read.value?.slice(0, 3), ['1', '2', false]);
   fixture.transport.sent.length = 0;
-  await runUntilSettled(fixture, Promise.all([fixture.kv.increment('n'), fixture.kv.put('a', '3'), fixture.kv.get('z')]));
+  await runUntilSettled(
+    fixture,
+    Promise.all([fixture.kv.increment('n'), fixture.kv.put('a', '3'), fixture.kv.get('z')]),
+  );
   assert.deepEqual(groupsSentTo(fixture, 'write').sort(), [fixture.model.groupOf('a'), fixture.model.groupOf('n')]);
   assert.deepEqual(groupsSentTo(fixture, 'shards'), []);
 });
@@ -124,7 +130,10 @@ test('a group without a quorum does not block requests to other groups', async (
 test('the sessions of idle groups are dropped when there are too many', async () => {
   const names = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
   const fixture = await createShardedFixture([], ...names);
-  const all = await runUntilSettled(fixture, Promise.all(names.map((name) => fixture.kv.put(name, '', { timeoutMs: 60_000 }))));
+  const all = await runUntilSettled(
+    fixture,
+    Promise.all(names.map((name) => fixture.kv.put(name, '', { timeoutMs: 60_000 }))),
+  );
   assert.equal(all.state, 'fulfilled', String(all.error));
   fixture.transport.sent.length = 0;
   await runUntilSettled(fixture, fixture.kv.put('k0000', ''));

@@ -2,7 +2,7 @@
 // must fail to type-check.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Client, Condition, TransactionResult, Entry, KeyValue, Operation, WriteResult } from '../../ts/client.js';
+import type { Client, Condition, Entry, KeyValue, Operation, TransactionResult, WriteResult } from '../../ts/client.js';
 
 type Raw = Uint8Array<ArrayBuffer>;
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -26,7 +26,8 @@ export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   const result: TransactionResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
   if (result.ok) assertSameType<typeof result.revision, number>(true);
   else assertSameType<(typeof result.failed)[number]['current'], Entry<string, string> | undefined>(true);
-  for await (const e of text.scan({ prefix: 'a', snapshot: true })) assertSameType<typeof e, Entry<string, string>>(true);
+  for await (const e of text.scan({ prefix: 'a', snapshot: true }))
+    assertSameType<typeof e, Entry<string, string>>(true);
   for await (const page of text.scan().pages()) assertSameType<typeof page, readonly Entry<string, string>[]>(true);
   const ops: Operation[] = [
     { put: 'k', value: 'v' },

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
-import { WebSocketClient } from '../../ts/client/network/web-socket.js';
+import { WebSocketClient } from '../../ts/client/transport/web-socket.js';
 
 export const MESSAGE_BYTES_MAX = 4 * 1024 * 1024;
 export const PATH = '/v1/ws';

@@ -4,7 +4,16 @@ import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
 import { goldenFile } from '../support/golden.js';
-import { acceptKeyFor, closeAll, closeLater, dial, dialOpen, rawServer, waitUntil, upgradeResponse } from './web-socket-helpers.js';
+import {
+  acceptKeyFor,
+  closeAll,
+  closeLater,
+  dial,
+  dialOpen,
+  rawServer,
+  upgradeResponse,
+  waitUntil,
+} from './web-socket-helpers.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -82,9 +91,17 @@ for (const [name, bytes, code] of INVALID_FRAMES) {
     const { closeReasons, messages } = dial(raw.address);
     await waitUntil('the connection to close', () => closeReasons.length === 1 && raw.ended);
     assertGolden(`server ${name}`, closeReasons[0] ?? '');
-    assert.deepEqual(messages, [{ bytes: Buffer.of(9), binary: true }], 'only messages before the invalid frame may be delivered');
+    assert.deepEqual(
+      messages,
+      [{ bytes: Buffer.of(9), binary: true }],
+      'only messages before the invalid frame may be delivered',
+    );
     const last = raw.received.subarray(-8);
-    assert.deepEqual(last, Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff), 'the client must send a masked close frame');
+    assert.deepEqual(
+      last,
+      Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff),
+      'the client must send a masked close frame',
+    );
   });
 }
 

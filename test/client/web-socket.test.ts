@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { type AddressInfo, Socket } from 'node:net';
 import { afterEach, describe, test } from 'node:test';
 import { type WebSocket, WebSocketServer } from 'ws';
-import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/fronts/uws-loader.js';
+import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/backends/uws-loader.js';
 import { assertMentions } from '../support/messages.js';
 import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, waitUntil } from './web-socket-helpers.js';
 
@@ -76,7 +76,8 @@ async function startUwsEchoServer(): Promise<EchoServer> {
     maxPayloadLength: MESSAGE_BYTES_MAX,
     maxBackpressure: 64 * 1024 * 1024,
     open: (socket: SocketWithPing) => sockets.add(socket),
-    message: (socket: SocketWithPing, message: ArrayBuffer, binary: boolean) => socket.send(new Uint8Array(message), binary),
+    message: (socket: SocketWithPing, message: ArrayBuffer, binary: boolean) =>
+      socket.send(new Uint8Array(message), binary),
     ping: () => {
       echo.pings += 1;
     },

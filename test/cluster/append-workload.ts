@@ -76,7 +76,8 @@ export class AppendWorkload {
       for (const n of numbers) occurrences.set(n, (occurrences.get(n) ?? 0) + 1);
       for (const n of writer.acknowledged)
         assert.equal(occurrences.get(n), 1, `${writer.key}: acknowledged ${n} occurs ${occurrences.get(n) ?? 0} times`);
-      for (const n of writer.rejected) assert.equal(occurrences.get(n), undefined, `${writer.key}: rejected ${n} was applied`);
+      for (const n of writer.rejected)
+        assert.equal(occurrences.get(n), undefined, `${writer.key}: rejected ${n} was applied`);
       for (const [n, times] of occurrences) {
         assert.equal(times, 1, `${writer.key}: ${n} was applied ${times} times`);
         assert.ok(writer.acknowledged.has(n) || writer.unknown.has(n), `${writer.key}: ${n} was never written`);

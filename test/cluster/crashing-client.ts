@@ -14,7 +14,8 @@ await Promise.all(
     for (;;) {
       await transfer(kv, prng, 'a/dying');
       // Wait two turns, so that the next transfers have been sent.
-      if (++completed === TRANSFERS_BEFORE_CRASH) setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
+      if (++completed === TRANSFERS_BEFORE_CRASH)
+        setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
     }
   }),
 );

@@ -23,7 +23,9 @@ export class ElasticCluster {
   /** Starts the node, or restarts it on its existing data directory. */
   async start(nodeId: number): Promise<ServerProcess> {
     const ports = this.#ports.get(nodeId) ?? ([await freePort(), await freePort()] as const);
-    const otherEndpoints = [...this.#ports.keys()].filter((other) => other !== nodeId).map((other) => this.endpoint(other));
+    const otherEndpoints = [...this.#ports.keys()]
+      .filter((other) => other !== nodeId)
+      .map((other) => this.endpoint(other));
     this.#ports.set(nodeId, ports);
     const joinArgs = nodeId === 1 ? [] : ['--join', otherEndpoints.join(',')];
     const server = await ServerProcess.start(this.#dir(nodeId), ...ports, ...joinArgs);
@@ -68,7 +70,7 @@ export async function withClusterUnderLoad(
     const cluster = new ElasticCluster(rootDir);
     try {
       const firstServer = await cluster.start(1);
-      // the client discovers the other nodes
+      // The client discovers the other nodes.
       const client = await Client.connect(cluster.endpoint(1), { timeoutMs: 30_000 });
       const load = new AppendWorkload([client]);
       load.start(WRITERS);

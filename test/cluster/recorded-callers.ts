@@ -3,11 +3,11 @@ import type { Client } from '../../ts/client.js';
 import type { HistoryRecorder } from '../simulation/linearizability/index.js';
 import {
   type CallerState,
-  recordFailure,
   maxRevisionOf,
+  recordFailure,
   type Store,
-  type WorkloadRequest,
   type Workload,
+  type WorkloadRequest,
 } from '../simulation/workload.js';
 
 const CALLERS_PER_CLIENT = 2;

@@ -3,14 +3,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, ShardInfo } from '../../ts/client.js';
-import { withClusterUnderLoad } from './elastic-cluster.js';
 import type { AppendWorkload } from './append-workload.js';
+import { withClusterUnderLoad } from './elastic-cluster.js';
 
 /** These split keys give each shard the keys of two of the sixteen writers. */
 const SPLIT_KEYS = ['1', '11', '13', '15', '3', '5', '7'].map((digits) => `writer-${digits}`);
 
 /** Waits, under load, until every shard has three voters and no learners, and satisfies `predicate`. */
-async function waitForShards(client: Client, load: AppendWorkload, predicate: (shard: ShardInfo) => boolean): Promise<void> {
+async function waitForShards(
+  client: Client,
+  load: AppendWorkload,
+  predicate: (shard: ShardInfo) => boolean,
+): Promise<void> {
   for (;;) {
     const { shards } = await client.cluster.shards();
     if (shards.every((shard) => shard.nodes.length === 3 && shard.learners.length === 0 && predicate(shard))) return;

@@ -11,7 +11,7 @@ import { type Client, EraftError } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { readBackupEntries } from '../simulation/backup-file.js';
-import { ACCOUNTS, ACCOUNT_PREFIXES, sumByGetMany, sumByScan, type TextKeyValue, transfer } from '../support/bank.js';
+import { ACCOUNT_PREFIXES, ACCOUNTS, sumByGetMany, sumByScan, type TextKeyValue, transfer } from '../support/bank.js';
 import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { ProcessCluster } from '../support/process-cluster.js';
@@ -24,7 +24,9 @@ const TIMEOUT_MS = 300_000;
 const INITIAL_SPLITS = ['d', 'h'];
 
 /** Starts three nodes with three shards, and two clients whose timeout outlasts every fault. */
-async function startShardedCluster(t: TestContext): Promise<{ cluster: ProcessCluster; client: Client; kvs: readonly [TextKeyValue, TextKeyValue] }> {
+async function startShardedCluster(
+  t: TestContext,
+): Promise<{ cluster: ProcessCluster; client: Client; kvs: readonly [TextKeyValue, TextKeyValue] }> {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
   t.after(() => cluster.stop());
   const connect = (): Promise<Client> => cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS });
@@ -37,7 +39,11 @@ async function startShardedCluster(t: TestContext): Promise<{ cluster: ProcessCl
  * Runs each task in a loop while shards split, replicas move off a node and back, and leaders are killed. After each
  * such event, every task must complete another iteration.
  */
-async function runUnderFaults(cluster: ProcessCluster, client: Client, tasks: readonly (() => Promise<void>)[]): Promise<void> {
+async function runUnderFaults(
+  cluster: ProcessCluster,
+  client: Client,
+  tasks: readonly (() => Promise<void>)[],
+): Promise<void> {
   const prng = new Prng(SEED, 'nemesis');
   const completions = new EventEmitter();
   const progress = (): Promise<unknown> => Promise.all(tasks.map((_, i) => once(completions, `${i}`)));
@@ -48,7 +54,8 @@ async function runUnderFaults(cluster: ProcessCluster, client: Client, tasks: re
       for (; !isStopped; completions.emit(`${i}`)) await task();
     }),
   );
-  const awaitProgressAfter = (event: Promise<unknown>): Promise<unknown> => Promise.race([running, event.then(progress)]);
+  const awaitProgressAfter = (event: Promise<unknown>): Promise<unknown> =>
+    Promise.race([running, event.then(progress)]);
   try {
     await awaitProgressAfter(progress());
     for (let round = 0; round < ROUNDS; round++) {
@@ -96,7 +103,11 @@ async function withRestoredBackup(backup: Buffer, check: (kv: TextKeyValue) => P
 test(`under faults, each transfer is applied once, and getMany, snapshot scans and backups see a sum of 0; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs } = await startShardedCluster(t);
   const prng = new Prng(SEED, 'transfers');
-  const workers = [...kvs, ...kvs].map((kv, i) => ({ kv, counterKey: `${ACCOUNT_PREFIXES[3 * i]}/tally`, completed: 0 }));
+  const workers = [...kvs, ...kvs].map((kv, i) => ({
+    kv,
+    counterKey: `${ACCOUNT_PREFIXES[3 * i]}/tally`,
+    completed: 0,
+  }));
   const backups: { readonly bytes: Buffer; readonly completed: number }[] = [];
   await runUnderFaults(cluster, client, [
     ...workers.map((worker) => async () => {
@@ -117,15 +128,21 @@ test(`under faults, each transfer is applied once, and getMany, snapshot scans a
       backups.push({ bytes, completed });
     },
   ]);
-  for (const { kv, counterKey, completed } of workers) assert.equal(await kv.get(counterKey), `${completed}`, counterKey);
+  for (const { kv, counterKey, completed } of workers)
+    assert.equal(await kv.get(counterKey), `${completed}`, counterKey);
   for (const { bytes, completed } of prng.shuffled(backups).slice(0, 2)) {
     await withRestoredBackup(bytes, async (kv) => {
-      assert.ok(Number((await kv.get('a/tally')) ?? 0) >= completed, 'the backup must contain the transfers acknowledged before it began');
+      assert.ok(
+        Number((await kv.get('a/tally')) ?? 0) >= completed,
+        'the backup must contain the transfers acknowledged before it began',
+      );
       await kv.transact(ACCOUNTS.map((key) => ({ increment: key, by: 0 }))); // checks that no key is still locked
       assert.equal(await sumByGetMany(kv), 0, 'restored backup');
     });
   }
-  t.diagnostic(`${workers.map(({ completed }) => completed).join(' + ')} transfers, ${backups.length} scans and backups`);
+  t.diagnostic(
+    `${workers.map(({ completed }) => completed).join(' + ')} transfers, ${backups.length} scans and backups`,
+  );
 });
 
 test(`under faults, conditional transactions allow neither write skew nor lost updates; ERAFT_SEED=${SEED}`, async (t) => {

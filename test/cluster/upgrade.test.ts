@@ -5,13 +5,13 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { VERSION } from '../../ts/base/version.js';
 import { EXIT } from '../../ts/cli/exit.js';
-import { eraft, type CliResult } from '../support/cli.js';
+import { type CliResult, eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
+import { eventually } from '../support/eventually.js';
 import { assertMentions, numbersIn } from '../support/messages.js';
 import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
-import { eventually } from '../support/eventually.js';
 import { AppendWorkload } from './append-workload.js';
 
 test(

@@ -3,15 +3,20 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { assertOptionsExist, isCommandSynopsis, isKnownOption, optionsIn } from '../support/documented-names.js';
-import { Sandbox } from './sandbox.js';
 import { NOT_RUN } from './not-run.js';
+import { DEPLOYMENT_DOC_TESTS } from './pages/deployment.js';
+import { DEVELOPMENT_DOC_TESTS } from './pages/development.js';
+import { OPERATIONS_DOC_TESTS } from './pages/operations.js';
+import { PRODUCTION_SETUP_DOC_TESTS } from './pages/production-setup.js';
+import { Sandbox } from './sandbox.js';
 import { PAGES, type Snippet, snippetsOf } from './snippets.js';
-import { DEVELOPMENT_DOC_TESTS } from './walks/development.js';
-import { DEPLOYMENT_DOC_TESTS } from './walks/deployment.js';
-import { OPERATIONS_DOC_TESTS } from './walks/operations.js';
-import { PRODUCTION_SETUP_DOC_TESTS } from './walks/production-setup.js';
 
-const DOC_TESTS = { ...DEVELOPMENT_DOC_TESTS, ...DEPLOYMENT_DOC_TESTS, ...PRODUCTION_SETUP_DOC_TESTS, ...OPERATIONS_DOC_TESTS };
+const DOC_TESTS = {
+  ...DEVELOPMENT_DOC_TESTS,
+  ...DEPLOYMENT_DOC_TESTS,
+  ...PRODUCTION_SETUP_DOC_TESTS,
+  ...OPERATIONS_DOC_TESTS,
+};
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL_SNIPPETS = [...SNIPPETS.values()].flat();
 /** These pages mention options of the benchmarks and the simulator, which the CLI does not have. */
@@ -23,7 +28,9 @@ function matchCommand({ kind, text }: Snippet, pattern: RegExp): string[] | null
 }
 
 async function runDocTest(path: string, snippets: readonly Snippet[]): Promise<void> {
-  const remaining = snippets.filter((snippet) => snippet.kind !== 'name' && !NOT_RUN.some(({ pattern }) => matchCommand(snippet, pattern)));
+  const remaining = snippets.filter(
+    (snippet) => snippet.kind !== 'name' && !NOT_RUN.some(({ pattern }) => matchCommand(snippet, pattern)),
+  );
   const takeSnippet = (fragment: string): string => {
     const found = remaining.find(({ text }) => text.includes(fragment));
     assert.ok(found, `${path} has no unused snippet that contains: ${fragment}`);
@@ -35,7 +42,10 @@ async function runDocTest(path: string, snippets: readonly Snippet[]): Promise<v
     await DOC_TESTS[path](sandbox, takeSnippet);
   }
   const untested = remaining.filter(({ kind }) => kind !== 'data').map(({ location, text }) => `${location}: ${text}`);
-  assert.ok(untested.length === 0, `no doc test runs these snippets; add them to a test in test/docs/pages:\n${untested.join('\n')}`);
+  assert.ok(
+    untested.length === 0,
+    `no doc test runs these snippets; add them to a test in test/docs/pages:\n${untested.join('\n')}`,
+  );
 }
 
 describe('the commands and programs of each page work as documented', { concurrency: 3 }, () => {

@@ -26,7 +26,8 @@ function assertHasScript(name: string): void {
 async function assertAcceptsOptions(program: string, line: string): Promise<void> {
   const args = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
   const { stdout } = await promisify(execFile)(process.execPath, [program, ...args, '--help'], { cwd: ROOT });
-  for (const option of optionsIn(line)) assert.ok(optionsIn(stdout).includes(option), `${program} has no option ${option}`);
+  for (const option of optionsIn(line))
+    assert.ok(optionsIn(stdout).includes(option), `${program} has no option ${option}`);
 }
 
 export const NOT_RUN: readonly SkippedCommand[] = [
@@ -45,7 +46,8 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   },
   {
     pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
-    reason: 'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
+    reason:
+      'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
     check: assertHasScript,
   },
   {

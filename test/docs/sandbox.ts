@@ -109,7 +109,7 @@ export class Sandbox implements AsyncDisposable {
 
   constructor() {
     mkdirSync(join(this.#projectDir, 'node_modules/.bin'), { recursive: true });
-    // for the other packages that examples import
+    // For the other packages that examples import.
     symlinkSync(join(ROOT, 'node_modules'), join(this.#dir, 'node_modules'));
     symlinkSync(ROOT, join(this.#projectDir, 'node_modules/eraft'));
     symlinkSync(CLI_PATH, join(this.#projectDir, 'node_modules/.bin/eraft'));

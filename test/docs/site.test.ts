@@ -11,7 +11,10 @@ import { PAGES } from './snippets.js';
 
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
 const TOC_ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
-const TOC_PAGES = TOC_ITEMS.map(([, listMarker, link = '']) => ({ path: join('docs', link), isNumbered: listMarker !== '-' }));
+const TOC_PAGES = TOC_ITEMS.map(([, listMarker, link = '']) => ({
+  path: join('docs', link),
+  isNumbered: listMarker !== '-',
+}));
 const READING_ORDER = TOC_PAGES.filter(({ isNumbered }) => isNumbered).map(({ path }) => path);
 
 execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);

@@ -73,25 +73,30 @@ test(
     }),
 );
 
-test('doctor runs every check over TLS, and reports a missing token as an authentication error', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (dir) => {
-    await eraft(['cert', 'init', '--dir', dir, '127.0.0.1']);
-    const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
-    await using store = await Store.open({ dir: join(dir, 'data'), tls, auth: true });
-    const { address } = await store.serve({ listen: '127.0.0.1:0' });
-    await store.users.add('eve', { monitor: true });
-    const { token } = await store.users.issue('eve');
-    const args = ['doctor', '--json', '-e', address, '--tls-ca', tls.ca];
-    assert.match((await eraft(args)).stderr, /ERAFT_UNAUTHENTICATED/);
-    const { stdout, code } = await eraft([...args, '--token', token]);
-    const { state, checks } = JSON.parse(stdout) as Diagnosis;
-    assert.equal(code, state === 'ok' ? 0 : 1);
-    // The results of those two checks depend on the test machine.
-    const isMachineIndependent = (name: string): boolean => !['disks', 'files'].includes(name);
-    assert.deepEqual(
-      checks.filter((check) => check.state === 'unknown' || (isMachineIndependent(check.name) && !/ok|note/.test(check.state))),
-      [],
-    );
-    assertMentions(checks.find(({ name }) => name === 'certificates')?.observed ?? '', 365);
-  }),
+test(
+  'doctor runs every check over TLS, and reports a missing token as an authentication error',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (dir) => {
+      await eraft(['cert', 'init', '--dir', dir, '127.0.0.1']);
+      const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
+      await using store = await Store.open({ dir: join(dir, 'data'), tls, auth: true });
+      const { address } = await store.serve({ listen: '127.0.0.1:0' });
+      await store.users.add('eve', { monitor: true });
+      const { token } = await store.users.issue('eve');
+      const args = ['doctor', '--json', '-e', address, '--tls-ca', tls.ca];
+      assert.match((await eraft(args)).stderr, /ERAFT_UNAUTHENTICATED/);
+      const { stdout, code } = await eraft([...args, '--token', token]);
+      const { state, checks } = JSON.parse(stdout) as Diagnosis;
+      assert.equal(code, state === 'ok' ? 0 : 1);
+      // The results of those two checks depend on the test machine.
+      const isMachineIndependent = (name: string): boolean => !['disks', 'files'].includes(name);
+      assert.deepEqual(
+        checks.filter(
+          (check) => check.state === 'unknown' || (isMachineIndependent(check.name) && !/ok|note/.test(check.state)),
+        ),
+        [],
+      );
+      assertMentions(checks.find(({ name }) => name === 'certificates')?.observed ?? '', 365);
+    }),
 );

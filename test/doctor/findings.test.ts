@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
-import { appendTrendPoints, type TrendPoint, computeTrendPoint } from '../../ts/doctor/trend.js';
+import { appendTrendPoints, computeTrendPoint, type TrendPoint } from '../../ts/doctor/trend.js';
 import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
@@ -29,7 +29,9 @@ function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(cluster(...nodeOverrides));
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
-const peer = (overrides: object) => ({ peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...overrides }] });
+const peer = (overrides: object) => ({
+  peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...overrides }],
+});
 const tls = (days: number, overrides = {}) => ({
   tls: {
     name: '',
@@ -53,7 +55,13 @@ const VALID_TLS = tls(300);
 const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['ok', diagnoseWith()],
   ['ok', diagnoseWith(VALID_TLS, VALID_TLS, VALID_TLS)],
-  ['ok', diagnoseWith(MANY_ELECTIONS, vitals({ syncMs: 90, syncs: 2 }), { problem: '5 % are here', ...vitals({ receiving: true }) })],
+  [
+    'ok',
+    diagnoseWith(MANY_ELECTIONS, vitals({ syncMs: 90, syncs: 2 }), {
+      problem: '5 % are here',
+      ...vitals({ receiving: true }),
+    }),
+  ],
   ['critical no-answer', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
   ['critical not-formed node-away', diagnose({ ...cluster(UNREACHABLE, { role: 'blank' }), clusterId: '' })],
   ['critical no-majority node-away node-troubled', diagnoseWith(UNREACHABLE, { role: 'failed' })],
@@ -80,7 +88,10 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning node-troubled', diagnoseWith({ role: 'unknown' }, peer({ refused: 'no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
-  ['ok tls-off address-local', diagnoseWith({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: '' })],
+  [
+    'ok tls-off address-local',
+    diagnoseWith({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: '' }),
+  ],
   ['warning address-wrong', diagnoseWith({ address: '127.0.0.2:1' })],
   [
     'warning address-wrong endpoint-silent',

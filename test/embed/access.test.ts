@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { Client } from '../../ts/client.js';
-import type { AccessPolicy, Permission } from '../../ts/kv/access/access-control.js';
+import type { AccessPolicy, Permission } from '../../ts/kv/auth/access-control.js';
 import { decodeError, encodeHello } from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
@@ -22,7 +22,9 @@ const CLUSTER_PATHS = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', 
 /** The test user's permissions: read and write under `mine/`, and read under `ours/`. */
 function may(permission: Permission): boolean {
   if (!('keys' in permission)) return false;
-  const [first = '', end = ''] = [permission.keys.first, permission.keys.end].map((key) => Buffer.from(key).toString('latin1'));
+  const [first = '', end = ''] = [permission.keys.first, permission.keys.end].map((key) =>
+    Buffer.from(key).toString('latin1'),
+  );
   const isUnderPrefix = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
   return isUnderPrefix('mine') || (permission.right === 'read' && isUnderPrefix('ours'));
 }
@@ -96,19 +98,23 @@ storeTest('a user can access the permitted keys, and all other requests are forb
 });
 
 for (const server of HTTP_BACKENDS) {
-  storeTest(`the policy receives the credentials, and key permissions do not cover system keys: ${server}`, async (open) => {
-    const port = await freePort();
-    const access: AccessPolicy = (_, credentials) => (credentials?.secret === 'a:b' ? { name: credentials.user, permits: may } : undefined);
-    await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
-    assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
-    const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
-    socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
-    assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
-    const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
-    writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
-    socket.send(frame);
-    goldenError('write to system keys', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
-      decodeError(frameBody(await socket.next())),
-    );
-  });
+  storeTest(
+    `the policy receives the credentials, and key permissions do not cover system keys: ${server}`,
+    async (open) => {
+      const port = await freePort();
+      const access: AccessPolicy = (_, credentials) =>
+        credentials?.secret === 'a:b' ? { name: credentials.user, permits: may } : undefined;
+      await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
+      assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
+      const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
+      socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+      assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
+      const frame = encodeSystemWrite([{ delete: 'mine/a' }]);
+      writeFrameHeader(frame, 0, FRAME.write, 1, 1, 5_000);
+      socket.send(frame);
+      goldenError('write to system keys', 'ERAFT_FORBIDDEN', { mentions: ['Ada'] })(
+        decodeError(frameBody(await socket.next())),
+      );
+    },
+  );
 }

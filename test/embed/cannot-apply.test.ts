@@ -5,13 +5,13 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
-import { recordBytes } from '../../ts/host/log/staging.js';
 import { EraftError, Store } from '../../ts/index.js';
-import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
+import { recordBytes } from '../../ts/multiraft/log/staging.js';
+import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
-import { makeTempDir, GROUP, StorageDriver, SMALL_STORAGE_OPTIONS } from '../support/storage.js';
+import { GROUP, makeTempDir, SMALL_STORAGE_OPTIONS, StorageDriver } from '../support/storage.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -36,7 +36,9 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   return index;
 }
 
-test('with an entry that cannot be applied, every call fails and names the entry, also after a restart', { timeout: TEST_TIMEOUT_MS }, async (t) => {
+test('with an entry that cannot be applied, every call fails and names the entry, also after a restart', {
+  timeout: TEST_TIMEOUT_MS,
+}, async (t) => {
   const dir = makeTempDir(t);
   const index = await commitUnknownEntry(dir);
   for (const _ of [1, 2]) {
@@ -52,7 +54,9 @@ test('with an entry that cannot be applied, every call fails and names the entry
   }
 });
 
-test('with an entry that cannot be applied, eraft serve reports the cause in its status until it is stopped', { timeout: TEST_TIMEOUT_MS }, async (t) => {
+test('with an entry that cannot be applied, eraft serve reports the cause in its status until it is stopped', {
+  timeout: TEST_TIMEOUT_MS,
+}, async (t) => {
   const dir = makeTempDir(t);
   const index = await commitUnknownEntry(dir);
   const args = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json'];

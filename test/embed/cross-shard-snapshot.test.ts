@@ -4,29 +4,39 @@ import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import { Store } from '../../ts/index.js';
 import { withTempDir } from '../support/directories.js';
-import { assertPointInTime, incrementInOrder, getManyValues, scanValues, SHARD_KEYS } from '../support/simulated/cross-shard-snapshots.js';
+import {
+  assertPointInTime,
+  getManyValues,
+  incrementInOrder,
+  SHARD_KEYS,
+  scanValues,
+} from '../support/simulated/cross-shard-snapshots.js';
 import { storeTest } from '../support/stores.js';
 
-storeTest('an IPC client and the Level adapter read several shards from one snapshot during concurrent writes', async (open, dir) => {
-  const owner = await open({ dir, shared: true });
-  const ipcClient = await open({ dir, shared: true });
-  const kv = ipcClient.as('utf8', 'utf8');
-  for (const key of ['2', '3']) await owner.cluster.split(key);
-  await incrementInOrder(kv);
-  const level = new EraftLevel(ipcClient, { prefix: '' });
-  let isWriting = true;
-  const writer = (async () => {
-    while (isWriting) await incrementInOrder(owner.as('utf8', 'utf8'));
-  })();
-  try {
-    for (let i = 0; i < 20; i++)
-      for (const values of await Promise.all([getManyValues(kv), scanValues(kv), level.getMany(SHARD_KEYS)])) assertPointInTime(values);
-  } finally {
-    isWriting = false;
-    await writer;
-    await level.close();
-  }
-});
+storeTest(
+  'an IPC client and the Level adapter read several shards from one snapshot during concurrent writes',
+  async (open, dir) => {
+    const owner = await open({ dir, shared: true });
+    const ipcClient = await open({ dir, shared: true });
+    const kv = ipcClient.as('utf8', 'utf8');
+    for (const key of ['2', '3']) await owner.cluster.split(key);
+    await incrementInOrder(kv);
+    const level = new EraftLevel(ipcClient, { prefix: '' });
+    let isWriting = true;
+    const writer = (async () => {
+      while (isWriting) await incrementInOrder(owner.as('utf8', 'utf8'));
+    })();
+    try {
+      for (let i = 0; i < 20; i++)
+        for (const values of await Promise.all([getManyValues(kv), scanValues(kv), level.getMany(SHARD_KEYS)]))
+          assertPointInTime(values);
+    } finally {
+      isWriting = false;
+      await writer;
+      await level.close();
+    }
+  },
+);
 
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>

@@ -43,27 +43,43 @@ test('a node with a loopback address cannot join if a member is on another machi
   }),
 );
 
-test('a node with a loopback address cannot join through a remote peer port unless it is already a member', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (root) => {
-    const listen = await loopback();
-    await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
-    const joinRequest = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
-    const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);
-    await assert.rejects(joinRemotely(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
-    assert.equal((await first.cluster.nodes()).length, 1);
-    await first.cluster.join(joinRequest);
-    assert.equal((await joinRemotely()).id, 2);
-  }),
+test(
+  'a node with a loopback address cannot join through a remote peer port unless it is already a member',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (root) => {
+      const listen = await loopback();
+      await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
+      const joinRequest = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
+      const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);
+      await assert.rejects(joinRemotely(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
+      assert.equal((await first.cluster.nodes()).length, 1);
+      await first.cluster.join(joinRequest);
+      assert.equal((await joinRemotely()).id, 2);
+    }),
 );
 
 const skip = EXTERNAL_IP === undefined && 'this machine has loopback addresses only';
-test('a node with a loopback address can join members that use another address of the same machine', { timeout: TEST_TIMEOUT_MS, skip }, () =>
-  withTempDir(async (root) => {
-    const listen = `${EXTERNAL_IP}:${await freePort()}`;
-    await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen, insecure: true });
-    const { address } = await first.serve({ listen: await loopback() });
-    await using second = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'b'), listen: await loopback(), join: listen });
-    await using third = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'c'), listen: await loopback(), join: address });
-    assert.deepEqual([second.id, third.id], [2, 3]);
-  }),
+test(
+  'a node with a loopback address can join members that use another address of the same machine',
+  { timeout: TEST_TIMEOUT_MS, skip },
+  () =>
+    withTempDir(async (root) => {
+      const listen = `${EXTERNAL_IP}:${await freePort()}`;
+      await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen, insecure: true });
+      const { address } = await first.serve({ listen: await loopback() });
+      await using second = await Store.open({
+        ...SMALL_STORE_OPTIONS,
+        dir: join(root, 'b'),
+        listen: await loopback(),
+        join: listen,
+      });
+      await using third = await Store.open({
+        ...SMALL_STORE_OPTIONS,
+        dir: join(root, 'c'),
+        listen: await loopback(),
+        join: address,
+      });
+      assert.deepEqual([second.id, third.id], [2, 3]);
+    }),
 );

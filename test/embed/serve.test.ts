@@ -14,24 +14,27 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const ANY_PORT = { listen: '127.0.0.1:0' };
 
-storeTest('the CLI and the metrics endpoint work against an embedded server until the store is closed', async (open, dir) => {
-  const store = await open();
-  await store.put('k', 'v');
-  const { address } = await store.serve(ANY_PORT);
-  const run = (...args: string[]) => eraft([...args, '--endpoints', address]);
-  assert.equal((await run('get', 'k')).stdout, 'v');
-  assert.equal(JSON.parse((await run('status', '--json')).stdout).replicas[0].address, address);
-  assert.equal((await run('backup', join(dir, 'copy'))).code, 0);
-  const { commitIndex } = await store.metrics();
-  assert.match(
-    await (await fetch(`http://${address}/metrics`)).text(),
-    new RegExp(`commit_index\\S* ${commitIndex}\n`),
-  );
-  await store.close();
-  await assert.rejects(fetch(`http://${address}/health`));
-  await assert.rejects(store.serve(ANY_PORT), { code: 'ERAFT_CLOSED' });
-  await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
-});
+storeTest(
+  'the CLI and the metrics endpoint work against an embedded server until the store is closed',
+  async (open, dir) => {
+    const store = await open();
+    await store.put('k', 'v');
+    const { address } = await store.serve(ANY_PORT);
+    const run = (...args: string[]) => eraft([...args, '--endpoints', address]);
+    assert.equal((await run('get', 'k')).stdout, 'v');
+    assert.equal(JSON.parse((await run('status', '--json')).stdout).replicas[0].address, address);
+    assert.equal((await run('backup', join(dir, 'copy'))).code, 0);
+    const { commitIndex } = await store.metrics();
+    assert.match(
+      await (await fetch(`http://${address}/metrics`)).text(),
+      new RegExp(`commit_index\\S* ${commitIndex}\n`),
+    );
+    await store.close();
+    await assert.rejects(fetch(`http://${address}/health`));
+    await assert.rejects(store.serve(ANY_PORT), { code: 'ERAFT_CLOSED' });
+    await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
+  },
+);
 
 storeTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);

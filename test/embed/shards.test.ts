@@ -51,26 +51,29 @@ test('the shard API rejects invalid arguments before it sends a request', { time
   }),
 );
 
-test('a shard change that times out, is aborted or is interrupted by close() has an unknown outcome', { timeout: 60_000 }, () =>
-  withTempDir(async (dir) => {
-    const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-    const store = await Store.open({ dir, id: 1, peers }); // Node 2 never starts, so no leader is elected.
-    const codeAndOutcome = async (request: Promise<unknown>): Promise<unknown> => {
-      const error = await request.catch((reason: unknown) => reason);
-      return EraftError.is(error) ? [error.code, error.outcome] : error;
-    };
-    const { cluster } = store;
-    const timedOut = codeAndOutcome(cluster.split('m', { timeoutMs: 50 }));
-    const controller = new AbortController();
-    const aborted = codeAndOutcome(cluster.split('m', { signal: controller.signal }));
-    controller.abort();
-    assert.deepEqual(await timedOut, ['ERAFT_TIMEOUT', 'unknown']);
-    assert.deepEqual(await aborted, ['ERAFT_ABORTED', 'unknown']);
-    assert.deepEqual(await codeAndOutcome(cluster.shards({ timeoutMs: 50 })), ['ERAFT_READ_TIMEOUT', undefined]);
-    const closed = codeAndOutcome(cluster.release(2));
-    await store.close({ timeoutMs: 1 });
-    assert.deepEqual(await closed, ['ERAFT_CLOSED', 'unknown']);
-  }),
+test(
+  'a shard change that times out, is aborted or is interrupted by close() has an unknown outcome',
+  { timeout: 60_000 },
+  () =>
+    withTempDir(async (dir) => {
+      const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+      const store = await Store.open({ dir, id: 1, peers }); // Node 2 never starts, so no leader is elected.
+      const codeAndOutcome = async (request: Promise<unknown>): Promise<unknown> => {
+        const error = await request.catch((reason: unknown) => reason);
+        return EraftError.is(error) ? [error.code, error.outcome] : error;
+      };
+      const { cluster } = store;
+      const timedOut = codeAndOutcome(cluster.split('m', { timeoutMs: 50 }));
+      const controller = new AbortController();
+      const aborted = codeAndOutcome(cluster.split('m', { signal: controller.signal }));
+      controller.abort();
+      assert.deepEqual(await timedOut, ['ERAFT_TIMEOUT', 'unknown']);
+      assert.deepEqual(await aborted, ['ERAFT_ABORTED', 'unknown']);
+      assert.deepEqual(await codeAndOutcome(cluster.shards({ timeoutMs: 50 })), ['ERAFT_READ_TIMEOUT', undefined]);
+      const closed = codeAndOutcome(cluster.release(2));
+      await store.close({ timeoutMs: 1 });
+      assert.deepEqual(await closed, ['ERAFT_CLOSED', 'unknown']);
+    }),
 );
 
 test('during many rapid splits, every shard keeps its three replicas', { timeout: 120_000 }, () =>

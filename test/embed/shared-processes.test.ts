@@ -32,51 +32,57 @@ const OWNER_EXITS: Record<string, (dir: string) => [sharer: EventEmitter, end: (
 };
 
 for (const [description, start] of Object.entries(OWNER_EXITS)) {
-  storeTest(`writes are applied once, and watches and locks survive, when the owner ${description}`, async (open, dir) => {
-    const [owner, stop] = start(dir);
-    using _ = { [Symbol.dispose]: stop };
-    assert.equal((await once(owner, 'message'))[0], true);
-    const exit = once(owner, 'exit');
-    const store = await open({ shared: true });
-    const lock = await store.lock('lock', { ttlMs: 60_000 });
-    const nextLock = store.lock('lock', { ttlMs: 60_000 });
-    const changes = store.as('utf8', 'utf8').watch({ key: 'n' });
-    const seen: number[] = [];
-    const watch = async (): Promise<void> => {
-      for await (const change of changes) {
-        if (change.type !== 'put') return;
-        if (seen.push(Number(change.value)) === 200) stop();
-      }
-    };
-    const returnedValues: number[] = [];
-    const write = async (turns: number): Promise<void> => {
-      while (!store.ownsDirectory) {
-        // Staggers the writers, so that several batches are in flight.
-        for (let i = 0; i < turns; i++) await setImmediate();
-        returnedValues.push((await store.increment('n')).value);
-      }
-    };
-    const writing = Promise.all(Array.from({ length: WRITERS }, (_, i) => write(i)));
-    await Promise.all([watch(), writing.then(() => store.delete('n')), exit]);
-    const expected = returnedValues.map((_, i) => i + 1);
-    assert.deepEqual([returnedValues.sort((a, b) => a - b), seen], [expected, expected]);
-    assert.deepEqual([lock.lost.aborted, (await store.holder('lock'))?.token], [false, lock.token]);
-    await lock.release();
-    assert.ok((await nextLock).token > lock.token);
-  });
+  storeTest(
+    `writes are applied once, and watches and locks survive, when the owner ${description}`,
+    async (open, dir) => {
+      const [owner, stop] = start(dir);
+      using _ = { [Symbol.dispose]: stop };
+      assert.equal((await once(owner, 'message'))[0], true);
+      const exit = once(owner, 'exit');
+      const store = await open({ shared: true });
+      const lock = await store.lock('lock', { ttlMs: 60_000 });
+      const nextLock = store.lock('lock', { ttlMs: 60_000 });
+      const changes = store.as('utf8', 'utf8').watch({ key: 'n' });
+      const seen: number[] = [];
+      const watch = async (): Promise<void> => {
+        for await (const change of changes) {
+          if (change.type !== 'put') return;
+          if (seen.push(Number(change.value)) === 200) stop();
+        }
+      };
+      const returnedValues: number[] = [];
+      const write = async (turns: number): Promise<void> => {
+        while (!store.ownsDirectory) {
+          // Staggers the writers, so that several batches are in flight.
+          for (let i = 0; i < turns; i++) await setImmediate();
+          returnedValues.push((await store.increment('n')).value);
+        }
+      };
+      const writing = Promise.all(Array.from({ length: WRITERS }, (_, i) => write(i)));
+      await Promise.all([watch(), writing.then(() => store.delete('n')), exit]);
+      const expected = returnedValues.map((_, i) => i + 1);
+      assert.deepEqual([returnedValues.sort((a, b) => a - b), seen], [expected, expected]);
+      assert.deepEqual([lock.lost.aborted, (await store.holder('lock'))?.token], [false, lock.token]);
+      await lock.release();
+      assert.ok((await nextLock).token > lock.token);
+    },
+  );
 }
 
-storeTest('of several processes that start together, exactly one becomes the owner, and all exit normally', async (open, dir) => {
-  const children = Array.from({ length: 4 }, () => fork(CHILD_PROGRAM, [dir]));
-  const exits = Promise.all(children.map(async (child) => (await once(child, 'exit'))[0]));
-  const isOwner = await Promise.all(children.map(async (child) => (await once(child, 'message'))[0]));
-  for (const child of children) child.disconnect();
-  assert.deepEqual(
-    [isOwner.sort(), await exits],
-    [
-      [false, false, false, true],
-      [0, 0, 0, 0],
-    ],
-  );
-  assert.equal((await (await open()).increment('opened')).value, 5);
-});
+storeTest(
+  'of several processes that start together, exactly one becomes the owner, and all exit normally',
+  async (open, dir) => {
+    const children = Array.from({ length: 4 }, () => fork(CHILD_PROGRAM, [dir]));
+    const exits = Promise.all(children.map(async (child) => (await once(child, 'exit'))[0]));
+    const isOwner = await Promise.all(children.map(async (child) => (await once(child, 'message'))[0]));
+    for (const child of children) child.disconnect();
+    assert.deepEqual(
+      [isOwner.sort(), await exits],
+      [
+        [false, false, false, true],
+        [0, 0, 0, 0],
+      ],
+    );
+    assert.equal((await (await open()).increment('opened')).value, 5);
+  },
+);

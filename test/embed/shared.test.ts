@@ -37,10 +37,7 @@ for (const name of ['short', 'long-'.repeat(40)]) {
         values,
         increments.map((_, i) => i + 1),
       );
-      assert.deepEqual(
-        [await readdir(root), (await readdir(join(dir, 'shared'))).includes('socket')],
-        [[name], false],
-      );
+      assert.deepEqual([await readdir(root), (await readdir(join(dir, 'shared'))).includes('socket')], [[name], false]);
     },
   );
 }
@@ -48,7 +45,8 @@ for (const name of ['short', 'long-'.repeat(40)]) {
 storeTest('an IPC client supports the same calls as the owner', async (open) => {
   const [owner, ipcClient] = [await open({ shared }), await open({ shared })];
   await ipcClient.ready();
-  for (const property of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(ipcClient[property], owner[property]);
+  for (const property of ['id', 'clusterId', 'leader', 'role'] as const)
+    assert.deepEqual(ipcClient[property], owner[property]);
   const value = seededBytes(1 << 20);
   await ipcClient.put('large', value);
   const reads = Array.from({ length: 24 }, () => ipcClient.get('large')); // The responses exceed the limit on unread bytes.
@@ -120,7 +118,9 @@ for (const code of ['ERAFT_DATA_MISSING', 'ERAFT_WRONG_CLUSTER']) {
   storeTest(`if the data directory is replaced during a takeover, calls fail with ${code}`, async (open, root) => {
     const dir = join(root, 'data');
     let directoryReplaced = Promise.resolve();
-    const environment = { openStorage: (options: StorageOptions) => directoryReplaced.then(() => openStorage(options)) };
+    const environment = {
+      openStorage: (options: StorageOptions) => directoryReplaced.then(() => openStorage(options)),
+    };
     const [owner, ipcClient] = [await open({ dir, shared }), await open({ dir, shared }, { environment })];
     await ipcClient.ready();
     directoryReplaced = owner.close().then(async () => {

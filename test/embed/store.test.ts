@@ -289,7 +289,11 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
       await using store = await Store.open({ dir, id: 1, peers });
       const callOptions = { timeoutMs: 1_000 };
-      const results = await Promise.allSettled([store.ready(callOptions), store.put('a', '1', callOptions), store.get('a', callOptions)]);
+      const results = await Promise.allSettled([
+        store.ready(callOptions),
+        store.put('a', '1', callOptions),
+        store.get('a', callOptions),
+      ]);
       for (const [i, call] of ['ready', 'put', 'get'].entries()) {
         const { message } = (results[i] as PromiseRejectedResult).reason;
         assertMentions(message, ...Object.values(peers).slice(1));

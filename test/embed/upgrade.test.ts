@@ -23,51 +23,57 @@ async function waitForLevelAbove(level: number, store: Store): Promise<void> {
 
 const versionError = { code: 'ERAFT_VERSION', message: new RegExp(NEXT_VERSION) };
 
-test('a standalone store opens with the next version, and then rejects the old version', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (root) => {
-    const dir = join(root, 'data');
-    const old = await Store.open({ dir });
-    await old.put('k', 'v');
-    const { featureLevel: before = 0 } = await old.status();
-    await old.close();
-    const next = await importNextVersion(root);
-    const store = await next.Store.open({ dir });
-    assert.equal(await store.as('utf8', 'utf8').get('k'), 'v');
-    await waitForLevelAbove(before, store);
-    await store.close();
-    await assert.rejects(Store.open({ dir }), versionError);
-    await (await next.Store.open({ dir })).close();
-  }),
+test(
+  'a standalone store opens with the next version, and then rejects the old version',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (root) => {
+      const dir = join(root, 'data');
+      const old = await Store.open({ dir });
+      await old.put('k', 'v');
+      const { featureLevel: before = 0 } = await old.status();
+      await old.close();
+      const next = await importNextVersion(root);
+      const store = await next.Store.open({ dir });
+      assert.equal(await store.as('utf8', 'utf8').get('k'), 'v');
+      await waitForLevelAbove(before, store);
+      await store.close();
+      await assert.rejects(Store.open({ dir }), versionError);
+      await (await next.Store.open({ dir })).close();
+    }),
 );
 
-test('in a rolling upgrade, the feature level rises only after all nodes are upgraded', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (root) => {
-    const next = await importNextVersion(root);
-    const ids = [1, 2, 3];
-    const peers = Object.fromEntries(
-      await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const)),
-    );
-    const open = (eraft: { Store: typeof Store }, id: number) =>
-      eraft.Store.open({ dir: join(root, `${id}`), id, peers });
-    const stores = new Map(await Promise.all(ids.map(async (id) => [id, await open({ Store }, id)] as const)));
-    const levelOf = async (id: number) => (await stores.get(id)?.status())?.featureLevel ?? 0;
-    try {
-      await stores.get(1)?.increment('n');
-      const before = await levelOf(1);
-      for (const id of ids) {
-        assert.equal(await levelOf(id), before);
-        await stores.get(id)?.close();
-        const store = await open(next, id);
-        stores.set(id, store);
-        await store.ready();
-        await store.increment('n');
+test(
+  'in a rolling upgrade, the feature level rises only after all nodes are upgraded',
+  { timeout: TEST_TIMEOUT_MS },
+  () =>
+    withTempDir(async (root) => {
+      const next = await importNextVersion(root);
+      const ids = [1, 2, 3];
+      const peers = Object.fromEntries(
+        await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const)),
+      );
+      const open = (eraft: { Store: typeof Store }, id: number) =>
+        eraft.Store.open({ dir: join(root, `${id}`), id, peers });
+      const stores = new Map(await Promise.all(ids.map(async (id) => [id, await open({ Store }, id)] as const)));
+      const levelOf = async (id: number) => (await stores.get(id)?.status())?.featureLevel ?? 0;
+      try {
+        await stores.get(1)?.increment('n');
+        const before = await levelOf(1);
+        for (const id of ids) {
+          assert.equal(await levelOf(id), before);
+          await stores.get(id)?.close();
+          const store = await open(next, id);
+          stores.set(id, store);
+          await store.ready();
+          await store.increment('n');
+        }
+        for (const store of stores.values()) await waitForLevelAbove(before, store);
+        assert.equal(await stores.get(1)?.as('utf8', 'utf8').get('n'), '4');
+        await stores.get(2)?.close();
+        await assert.rejects(open({ Store }, 2), versionError);
+      } finally {
+        await Promise.all([...stores.values()].map((store) => store.close()));
       }
-      for (const store of stores.values()) await waitForLevelAbove(before, store);
-      assert.equal(await stores.get(1)?.as('utf8', 'utf8').get('n'), '4');
-      await stores.get(2)?.close();
-      await assert.rejects(open({ Store }, 2), versionError);
-    } finally {
-      await Promise.all([...stores.values()].map((store) => store.close()));
-    }
-  }),
+    }),
 );

@@ -4,7 +4,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Client } from '../../ts/client.js';
-import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
+import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 import { makeNextVersion } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 import { buildFaultLibrary } from '../support/process-cluster.js';
@@ -67,7 +67,9 @@ export class EnduranceCluster {
 
   async start(machine: Machine): Promise<void> {
     const { id, port, peerPort } = machine;
-    const peerAddresses = this.machines.filter((other) => other !== machine).map((other) => `127.0.0.1:${other.peerPort}`);
+    const peerAddresses = this.machines
+      .filter((other) => other !== machine)
+      .map((other) => `127.0.0.1:${other.peerPort}`);
     const files = { ca: 'ca.crt', cert: `node-${id}.crt`, key: `node-${id}.key` };
     const flags = [
       ...SIZE_FLAGS,

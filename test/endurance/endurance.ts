@@ -8,8 +8,16 @@ import type { Client } from '../../ts/client.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { TextKeyValue } from '../support/bank.js';
 import { withTempDir } from '../support/directories.js';
-import { EVENT_TIMEOUT_MS, FATAL_EVENTS, NON_FATAL_EVENTS, type EventContext, waitUntilHealthy, upgrade, withRestoredBackup } from './events.js';
-import { MACHINE_COUNT, EnduranceCluster } from './cluster.js';
+import { EnduranceCluster, MACHINE_COUNT } from './cluster.js';
+import {
+  EVENT_TIMEOUT_MS,
+  type EventContext,
+  FATAL_EVENTS,
+  NON_FATAL_EVENTS,
+  upgrade,
+  waitUntilHealthy,
+  withRestoredBackup,
+} from './events.js';
 import { SHARD_PREFIXES, Workloads } from './workloads.js';
 
 export interface EnduranceOptions {
@@ -52,7 +60,8 @@ export async function runEndurance(options: EnduranceOptions): Promise<ResourceS
       while (clients.length <= CLIENTS) clients.push(await cluster.connect());
       samples.push(...(await runRounds(options, cluster, workloads, clients)));
     } catch (error) {
-      for (const { id, server } of cluster.machines) options.log(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
+      for (const { id, server } of cluster.machines)
+        options.log(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
       options.log(JSON.stringify(await clients[0]?.status({ timeoutMs: 5_000 }).catch(String)));
       throw error;
     } finally {
@@ -64,7 +73,12 @@ export async function runEndurance(options: EnduranceOptions): Promise<ResourceS
   return samples;
 }
 
-async function runRounds(options: EnduranceOptions, cluster: EnduranceCluster, workloads: Workloads, [operator, ...clients]: Client[]): Promise<ResourceSample[]> {
+async function runRounds(
+  options: EnduranceOptions,
+  cluster: EnduranceCluster,
+  workloads: Workloads,
+  [operator, ...clients]: Client[],
+): Promise<ResourceSample[]> {
   const [longLivedMachine, ...others] = cluster.machines;
   assert.ok(operator && longLivedMachine);
   const prng = new Prng(options.seed, 'events');
@@ -81,7 +95,9 @@ async function runRounds(options: EnduranceOptions, cluster: EnduranceCluster, w
         .then(() => waitUntilHealthy(context))
         .then(() => workloads.waitForProgress()),
     );
-    options.log(`${elapsedMinutes().toFixed(1)} min  ${name}; slowest operations in ms: ${workloads.takeSlowestSteps()}`);
+    options.log(
+      `${elapsedMinutes().toFixed(1)} min  ${name}; slowest operations in ms: ${workloads.takeSlowestSteps()}`,
+    );
   };
 
   await runEvent('bootstrapped', async () => {
@@ -106,7 +122,9 @@ async function runRounds(options: EnduranceOptions, cluster: EnduranceCluster, w
 /** Awaits `work`. Throws as soon as a workload fails, or after `EVENT_TIMEOUT_MS`. */
 async function runWithWatchdog(name: string, workloads: Workloads, work: Promise<void>): Promise<void> {
   const abort = new AbortController();
-  const timeout = delay(EVENT_TIMEOUT_MS, undefined, abort).then(() => assert.fail('the cluster did not recover in time'));
+  const timeout = delay(EVENT_TIMEOUT_MS, undefined, abort).then(() =>
+    assert.fail('the cluster did not recover in time'),
+  );
   try {
     await Promise.race([work, workloads.failed, timeout]);
   } catch (cause) {
@@ -120,7 +138,9 @@ async function verifyFinalState({ cluster, workloads, operator }: EventContext):
   const kv = operator.as('utf8', 'utf8');
   await workloads.stop();
   await workloads.verify(kv);
-  await withRestoredBackup(cluster, operator, async (restored) => assert.equal(await digestOf(restored), await digestOf(kv)));
+  await withRestoredBackup(cluster, operator, async (restored) =>
+    assert.equal(await digestOf(restored), await digestOf(kv)),
+  );
 }
 
 async function digestOf(kv: TextKeyValue): Promise<string> {

@@ -8,7 +8,7 @@ import { Client } from '../../ts/client.js';
 import { sumByGetMany, type TextKeyValue } from '../support/bank.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
-import { MACHINE_COUNT, type Machine, CALL_TIMEOUT_MS, type EnduranceCluster } from './cluster.js';
+import { CALL_TIMEOUT_MS, type EnduranceCluster, MACHINE_COUNT, type Machine } from './cluster.js';
 import { COUNTERS, type Workloads } from './workloads.js';
 
 export interface EventContext {
@@ -28,7 +28,9 @@ const POLL_MS = 200;
 export async function waitUntilHealthy({ cluster, operator }: EventContext): Promise<void> {
   for (; ; await delay(POLL_MS)) {
     const [{ nodes, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
-    const healthyNodes = nodes.filter((node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0);
+    const healthyNodes = nodes.filter(
+      (node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0,
+    );
     const ids = cluster.machines.map(({ id }) => id);
     const isFullyReplicated = shards.every(
       ({ nodes, learners }) => nodes.filter((id) => ids.includes(id)).length === 3 && learners.length === 0,
@@ -47,14 +49,17 @@ const faultEvent =
 
 /** Events that leave the node's process running. The keys are the names in the log. */
 export const NON_FATAL_EVENTS = {
-  'partitioned': faultEvent('cut'),
+  partitioned: faultEvent('cut'),
   'disk full': faultEvent('full'),
   'disk stalled': faultEvent('stall'),
 
   async 'partitioned from the next node'({ cluster, holdFault }: EventContext, machine: Machine): Promise<void> {
     const next = cluster.machines[(cluster.machines.indexOf(machine) + 1) % MACHINE_COUNT];
     assert.ok(next);
-    const healers = [cluster.injectFault(machine, `cut-${next.peerPort}`), cluster.injectFault(next, `cut-${machine.peerPort}`)];
+    const healers = [
+      cluster.injectFault(machine, `cut-${next.peerPort}`),
+      cluster.injectFault(next, `cut-${machine.peerPort}`),
+    ];
     await holdFault();
     for (const heal of healers) heal();
   },
@@ -118,7 +123,11 @@ export async function upgrade(context: EventContext): Promise<void> {
  * Takes a backup, restores it as a standalone store and runs `check` on it. The store runs in another process, so that
  * the memory of this process reflects only the clients.
  */
-export async function withRestoredBackup(cluster: EnduranceCluster, source: Client, check: (kv: TextKeyValue) => Promise<void>): Promise<void> {
+export async function withRestoredBackup(
+  cluster: EnduranceCluster,
+  source: Client,
+  check: (kv: TextKeyValue) => Promise<void>,
+): Promise<void> {
   const [file, dir] = [join(cluster.rootDir, 'backup'), join(cluster.rootDir, 'restored')];
   await writeFile(file, source.backup());
   await cluster.runCli('restore', file, '--data-dir', dir);

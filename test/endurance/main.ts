@@ -1,6 +1,6 @@
 // Entry point of the endurance test: npm run test:endurance -- [--minutes 120] [--seed N]
 import { parseArgs } from 'node:util';
-import { formatAmount, detectDrift } from '../../bench/soak/verdict.js';
+import { detectDrift, formatAmount } from '../../bench/soak/verdict.js';
 import { SEED } from '../support/seeds.js';
 import { runEndurance } from './endurance.js';
 
@@ -20,7 +20,11 @@ log('no data was lost, and no client saw an error');
 
 const afterWarmUp = samples.slice(Math.ceil(samples.length / 4));
 for (const name of ['nodeRssBytes', 'clientRssBytes'] as const) {
-  const { verdict, median, growth } = detectDrift({ name, kind: 'rss', values: afterWarmUp.map((sample) => sample[name]) });
+  const { verdict, median, growth } = detectDrift({
+    name,
+    kind: 'rss',
+    values: afterWarmUp.map((sample) => sample[name]),
+  });
   log(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
   if (verdict === 'drift') process.exitCode = 1;
 }

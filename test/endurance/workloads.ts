@@ -127,7 +127,11 @@ export class Workloads {
         this.#events.emit(key);
         for (const change of changes) {
           this.#watchedCounts[i] = (this.#watchedCounts[i] ?? 0) + 1;
-          assert.equal(change.type === 'put' && change.value, String(this.#watchedCounts[i]), `the watch of ${key} skipped or repeated a change`);
+          assert.equal(
+            change.type === 'put' && change.value,
+            String(this.#watchedCounts[i]),
+            `the watch of ${key} skipped or repeated a change`,
+          );
         }
         this.#events.emit('seen');
       }
@@ -145,7 +149,10 @@ export class Workloads {
   /** Checks that the lock has one holder at a time, and that fencing tokens increase. */
   async #checkLock(kv: TextKeyValue): Promise<void> {
     await using lock = await kv.lock(LOCK_KEY, { ttlMs: 30_000 });
-    assert.ok(!this.#isLocked && lock.token > this.#lastFencingToken, `two holders at once, or fencing token ${lock.token} is not above ${this.#lastFencingToken}`);
+    assert.ok(
+      !this.#isLocked && lock.token > this.#lastFencingToken,
+      `two holders at once, or fencing token ${lock.token} is not above ${this.#lastFencingToken}`,
+    );
     [this.#isLocked, this.#lastFencingToken] = [true, lock.token];
     const when = [{ key: LOCK_KEY, revision: lock.token }];
     assert.ok((await kv.transact([{ increment: 'f/guarded', by: 1 }], { when })).ok, 'the lock was lost');

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';
-import { cleanEnvironment, eraft, CLI_PATH } from '../support/cli.js';
+import { CLI_PATH, cleanEnvironment, eraft } from '../support/cli.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { withServedNode } from '../support/served-node.js';
 import { ROOT } from '../support/sources.js';
@@ -40,7 +40,10 @@ function exampleTest(title: string, body: (fixture: ExampleFixture) => Promise<v
       const env = { ERAFT_ENDPOINTS: server.address, PORT: '0' };
       const started: Program[] = [];
       const start = (name: string, ...args: string[]): Program => {
-        const program = new Program([name === 'eraft' ? CLI_PATH : join(ROOT, 'examples', name, 'main.mjs'), ...args], env);
+        const program = new Program(
+          [name === 'eraft' ? CLI_PATH : join(ROOT, 'examples', name, 'main.mjs'), ...args],
+          env,
+        );
         started.push(program);
         return program;
       };
@@ -100,16 +103,19 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
     assert.equal((await cli('touch', 'config/a', 'never')).code, 4);
   });
 
-  exampleTest('chat: a user who joins later sees earlier messages, and exits at the end of stdin', async ({ start }) => {
-    const alice = start('chat', 'alice');
-    alice.child.stdin.write('hello\n');
-    await alice.nextLine(/alice: hello/);
-    const bob = start('chat', 'bob');
-    assert.equal(await bob.nextLine(), 'alice: hello');
-    bob.child.stdin.end('bye\n');
-    assert.deepEqual(await once(bob.child, 'exit'), [0, null]);
-    await alice.nextLine(/bob: bye/);
-  });
+  exampleTest(
+    'chat: a user who joins later sees earlier messages, and exits at the end of stdin',
+    async ({ start }) => {
+      const alice = start('chat', 'alice');
+      alice.child.stdin.write('hello\n');
+      await alice.nextLine(/alice: hello/);
+      const bob = start('chat', 'bob');
+      assert.equal(await bob.nextLine(), 'alice: hello');
+      bob.child.stdin.end('bye\n');
+      assert.deepEqual(await once(bob.child, 'exit'), [0, null]);
+      await alice.nextLine(/bob: bye/);
+    },
+  );
 
   exampleTest('eraft watch resumes after a cursor, and exits when its stdout is closed', async ({ start, cli }) => {
     const { cursor } = JSON.parse(await start('eraft', 'watch', 'k', '--json').nextLine());

@@ -10,13 +10,13 @@ import { RUST_TARGETS, TARGETS } from './targets/index.js';
 /** Files and directories that parse bytes or JSON but need no fuzzer, grouped by the reason. */
 const EXEMPT = Object.values({
   'the input was produced by the same process': [
-    'ts/cluster/digest.ts',
-    'ts/host/storage-responses.ts',
-    'ts/host/snapshots/storage-files.ts',
+    'ts/placement/digest.ts',
+    'ts/multiraft/storage-responses.ts',
+    'ts/multiraft/snapshot/storage-files.ts',
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
     'ts/kv/result-dispatcher.ts',
-    'ts/kv/splitting/by-size.ts',
+    'ts/kv/split/by-size.ts',
     'ts/kv/write-pipeline.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
@@ -28,13 +28,13 @@ const EXEMPT = Object.values({
     'native/core/src/store/write_batch.rs',
   ],
   'the input was written by eraft and is protected by a checksum': [
-    'ts/cluster/overrides.ts',
-    'ts/cluster/layout-history.ts',
-    'ts/engine/journal-store.ts',
-    'ts/host/members/incarnations.ts',
+    'ts/placement/overrides.ts',
+    'ts/placement/layout-history.ts',
+    'ts/state-machine/journal-store.ts',
+    'ts/multiraft/membership/incarnations.ts',
     'ts/kv/status/status-collector.ts',
-    'ts/redis/broker.ts',
-    'ts/redis/store.ts',
+    'ts/server/redis/broker.ts',
+    'ts/server/redis/store.ts',
     'native/core/src/store/database.rs',
     'native/core/src/store/orphans.rs',
   ],
@@ -42,7 +42,8 @@ const EXEMPT = Object.values({
 }).flat();
 
 const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));
-const capturesIn = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, name = '']) => name);
+const capturesIn = (text: string, pattern: RegExp): string[] =>
+  [...text.matchAll(pattern)].map(([, name = '']) => name);
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
 const sources = (directory: string, extension: string): string[] =>
   listFiles(directory, [extension]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
@@ -60,9 +61,13 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
       text,
       /^export (?:async )?(?:function\*?|class|const) ((?:decode|parse)\w*|\w+(?:Reader|Decoder?|Parser))\b/gm,
     );
-    const parsesBytes = /JSON\.parse\(|new TableReader|\.(read|get)(Big)?(U?Int|Uint|Float|Double)(\d|[LB]E)/.test(text);
+    const parsesBytes = /JSON\.parse\(|new TableReader|\.(read|get)(Big)?(U?Int|Uint|Float|Double)(\d|[LB]E)/.test(
+      text,
+    );
     if (parsesBytes && importingTargets.length === 0 && !isExempt(file)) return [file];
-    return names.filter((name) => !importingTargets.some((target) => mentions(target.text, name))).map((name) => `${file}: ${name}`);
+    return names
+      .filter((name) => !importingTargets.some((target) => mentions(target.text, name)))
+      .map((name) => `${file}: ${name}`);
   });
   assert.deepEqual(missing, []);
 });

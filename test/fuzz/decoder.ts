@@ -61,19 +61,24 @@ export async function checkInvariants(subject: Decoder, input: Buffer, value: un
     bytes <= OUTPUT_SLACK_BYTES + OUTPUT_GROWTH_MAX * input.length,
     `OutputTooLarge: ${input.length} bytes were decoded to ${bytes}`,
   );
-  const guardedInput = Buffer.concat([GUARD_BYTES, input, GUARD_BYTES]).subarray(GUARD_BYTES.length, -GUARD_BYTES.length);
+  const guardedInput = Buffer.concat([GUARD_BYTES, input, GUARD_BYTES]).subarray(
+    GUARD_BYTES.length,
+    -GUARD_BYTES.length,
+  );
   assert.deepEqual(
     normalize(subject, await subject.decode(guardedInput)),
     normalized,
     'ReadOutOfBounds: the result depends on bytes outside the input',
   );
-  if (subject.encode) assert.deepEqual(normalize(subject, await subject.decode(bufferOf(subject.encode(value)))), normalized);
+  if (subject.encode)
+    assert.deepEqual(normalize(subject, await subject.decode(bufferOf(subject.encode(value)))), normalized);
   await subject.check?.(value, input);
 }
 
 /** Converts a decoded value to plain JSON data for comparison, and asserts that its numbers are safe integers. */
 function normalize(subject: Decoder, value: unknown): unknown {
-  if (typeof value === 'number' && !subject.allowsUnsafeNumbers) assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
+  if (typeof value === 'number' && !subject.allowsUnsafeNumbers)
+    assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
   if (typeof value !== 'object' || value === null) return String(value);
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
   if (value instanceof Map || Array.isArray(value)) return [...value].map((item) => normalize(subject, item));

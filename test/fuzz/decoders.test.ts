@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
-import { issueCertificate, createAuthority } from '../../ts/cli/certificate-authority.js';
+import { createAuthority, issueCertificate } from '../../ts/cli/certificate-authority.js';
 import { parseCredentials } from '../../ts/tls/credentials.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { SEED } from '../support/seeds.js';
-import { type Decoder, streamDecoder, hasErrorCode } from './decoder.js';
+import { type Decoder, hasErrorCode, streamDecoder } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
@@ -17,7 +17,10 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
   test(`the ${name} decoder accepts or cleanly rejects every mutated input, ERAFT_SEED=${fuzzOptions.seed}`, async () => {
     const { accepted } = await fuzz(name, decoder, fuzzOptions);
-    assert.ok(accepted > fuzzOptions.executions / 400, 'almost no mutated input was accepted; the decoder under test may need to repair checksums');
+    assert.ok(
+      accepted > fuzzOptions.executions / 400,
+      'almost no mutated input was accepted; the decoder under test may need to repair checksums',
+    );
   });
 }
 
@@ -30,9 +33,16 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
       `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
     const decode = (der: Buffer): number => parseCredentials({}, { ...pems, [part]: pemOf(der) }, 1).expiresAt;
     const { raw } = new X509Certificate(pems[part]);
-    const invalidExpiry = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
+    const invalidExpiry = Buffer.from(
+      raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'),
+      'latin1',
+    );
     assert.throws(() => decode(invalidExpiry), goldenError(`invalid expiry date in ${part}`, 'ERAFT_TLS'));
-    await fuzz(part, { samples: [raw], decode, isExpectedError: hasErrorCode('ERAFT_TLS') }, { ...fuzzOptions, executions: 300 });
+    await fuzz(
+      part,
+      { samples: [raw], decode, isExpectedError: hasErrorCode('ERAFT_TLS') },
+      { ...fuzzOptions, executions: 300 },
+    );
   }
 });
 

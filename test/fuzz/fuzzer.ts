@@ -3,7 +3,7 @@
 // cause the failure.
 import assert from 'node:assert/strict';
 import { fc } from '../support/fast-check.js';
-import { bufferOf, type Decoder, checkInvariants, CORPUS_ENTRIES, hasErrorCode } from './decoder.js';
+import { bufferOf, CORPUS_ENTRIES, checkInvariants, type Decoder, hasErrorCode } from './decoder.js';
 import { mutate } from './mutations.js';
 
 export interface FuzzOptions {
@@ -35,7 +35,8 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
     const reportFinding = (cause: unknown): never => {
       throw new Error(`${cause}\nfor test/fuzz/corpus.txt: ${name}:${input.toString('hex')}`, { cause });
     };
-    const onError = (error: unknown): boolean => !(subject.isExpectedError ?? isBadRequest)(error) && reportFinding(error);
+    const onError = (error: unknown): boolean =>
+      !(subject.isExpectedError ?? isBadRequest)(error) && reportFinding(error);
     const onDecoded = (value: unknown): boolean | Promise<boolean> => {
       if (value === undefined) return false;
       counts.accepted++;
@@ -58,14 +59,18 @@ export async function fuzz(name: string, subject: Decoder, options: FuzzOptions)
     for (let end = input.length; end >= 0; end--) await run(Buffer.from(input.subarray(0, end)));
 
   const isText = typeof subject.samples[0] === 'string';
-  const property = fc.asyncProperty(fc.constantFrom(...corpus), fc.noBias(MUTATION_SEQUENCE), async (initialInput, mutationSeeds) => {
-    let input = initialInput;
-    for (const mutationSeed of mutationSeeds) {
-      const next = mutate(input, mutationSeed, corpus, isText);
-      const isAccepted = run(next, mutationSeed % options.checkEvery === 0);
-      if (isAccepted instanceof Promise ? await isAccepted : isAccepted) input = next;
-    }
-  });
+  const property = fc.asyncProperty(
+    fc.constantFrom(...corpus),
+    fc.noBias(MUTATION_SEQUENCE),
+    async (initialInput, mutationSeeds) => {
+      let input = initialInput;
+      for (const mutationSeed of mutationSeeds) {
+        const next = mutate(input, mutationSeed, corpus, isText);
+        const isAccepted = run(next, mutationSeed % options.checkEvery === 0);
+        if (isAccepted instanceof Promise ? await isAccepted : isAccepted) input = next;
+      }
+    },
+  );
   const executionsTarget = counts.executions + options.executions;
   for (let seed = options.seed; counts.executions < executionsTarget; seed++) {
     const { failed, errorInstance } = await fc.check(property, { seed, numRuns: SEQUENCES_PER_RUN });

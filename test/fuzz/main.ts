@@ -34,7 +34,8 @@ async function main(args: string[]): Promise<number> {
     const run = { target, seed, executions };
     const result = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, binDir));
     const acceptedPercent = Math.round((100 * result.accepted) / result.executions);
-    const statistics = result.findings.length > 0 ? '' : `${Math.round(result.seconds)} s, ${acceptedPercent} % accepted, `;
+    const statistics =
+      result.findings.length > 0 ? '' : `${Math.round(result.seconds)} s, ${acceptedPercent} % accepted, `;
     process.stdout.write(
       `${target}: ${result.executions} executions, ${statistics}${result.findings.length} findings, seed ${seed}\n`,
     );

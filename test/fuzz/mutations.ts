@@ -24,7 +24,10 @@ export function mutate(input: Buffer, seed: number, corpus: readonly Buffer[], i
   const randomInt: RandomInt = (bound) => Math.floor(random() * bound);
   const mutateOnce = (bytes: Buffer): Buffer => {
     const offset = randomInt(bytes.length + 1);
-    if (randomInt(5) > 0) return isText && randomInt(4) > 0 ? replaceToken(bytes, offset, randomInt) : overwriteNumber(bytes, offset, randomInt);
+    if (randomInt(5) > 0)
+      return isText && randomInt(4) > 0
+        ? replaceToken(bytes, offset, randomInt)
+        : overwriteNumber(bytes, offset, randomInt);
     const other = corpus[randomInt(corpus.length + 1)] ?? EMPTY;
     const from = randomInt(other.length);
     return splice(bytes, offset, offset + randomInt(16), other.subarray(from, from + randomInt(32)));

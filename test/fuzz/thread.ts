@@ -40,7 +40,8 @@ export async function runInThread(run: FuzzRun): Promise<FuzzResult> {
   const watchdog = setInterval(() => {
     const count = Atomics.load(shared.counters, 0);
     if (count !== lastCount) [lastCount, lastProgressSeconds] = [count, cpuSeconds()];
-    else if (cpuSeconds() - lastProgressSeconds > HANG_SECONDS) worker.emit('error', new Error('the decoder hangs on an input'));
+    else if (cpuSeconds() - lastProgressSeconds > HANG_SECONDS)
+      worker.emit('error', new Error('the decoder hangs on an input'));
   }, 1_000);
   try {
     const [result] = await once(worker, 'message');

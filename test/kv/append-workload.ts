@@ -50,7 +50,14 @@ export class AppendClient {
     const frame =
       token === null ? readFrame(['log'], { deadlineMs: 1_000 }) : appendFrame('log', token, { deadlineMs: 1_000 });
     const request = this.client.send(nodeId, frame);
-    this.#inFlight = { request, token, invokedAt: now, returnedAt: Number.POSITIVE_INFINITY, value: null, outcome: 'unknown' };
+    this.#inFlight = {
+      request,
+      token,
+      invokedAt: now,
+      returnedAt: Number.POSITIVE_INFINITY,
+      value: null,
+      outcome: 'unknown',
+    };
     this.operations.push(this.#inFlight);
   }
 }
@@ -67,10 +74,15 @@ export function checkAppendHistory(operations: readonly Operation[], finalValue:
     if (outcome === 'ok') assert.ok(positionByToken.has(token), `${token} was acknowledged but is missing`);
     if (outcome === 'no') assert.ok(!positionByToken.has(token), `${token} was rejected but is present`);
   }
-  const tokenCounts = new Map(operations.map((operation) => [operation, (operation.value?.split(';').length ?? 1) - 1]));
+  const tokenCounts = new Map(
+    operations.map((operation) => [operation, (operation.value?.split(';').length ?? 1) - 1]),
+  );
   const reads = operations.filter((operation) => operation.value !== null);
   for (const read of reads) {
-    assert.ok(finalValue.startsWith(read.value ?? ''), 'a read returned a value that is not a prefix of the final value');
+    assert.ok(
+      finalValue.startsWith(read.value ?? ''),
+      'a read returned a value that is not a prefix of the final value',
+    );
     const tokenCount = tokenCounts.get(read) ?? 0;
     for (const operation of operations) {
       const position = operation.token === null ? -1 : (positionByToken.get(operation.token) ?? -1);
@@ -78,16 +90,22 @@ export function checkAppendHistory(operations: readonly Operation[], finalValue:
       const isVisible = position < tokenCount;
       if (operation.outcome === 'ok' && operation.returnedAt < read.invokedAt)
         assert.ok(isVisible, `a read invoked at ${read.invokedAt} misses ${operation.token}`);
-      if (operation.invokedAt > read.returnedAt) assert.ok(!isVisible, `a read returned at ${read.returnedAt} sees the later ${operation.token}`);
+      if (operation.invokedAt > read.returnedAt)
+        assert.ok(!isVisible, `a read returned at ${read.returnedAt} sees the later ${operation.token}`);
     }
     for (const otherRead of reads) {
-      if (otherRead.returnedAt < read.invokedAt) assert.ok((tokenCounts.get(otherRead) ?? 0) <= tokenCount, 'a later read returned fewer tokens than an earlier read');
+      if (otherRead.returnedAt < read.invokedAt)
+        assert.ok(
+          (tokenCounts.get(otherRead) ?? 0) <= tokenCount,
+          'a later read returned fewer tokens than an earlier read',
+        );
     }
   }
   const acknowledged = operations.filter((operation) => operation.token !== null && operation.outcome === 'ok');
   for (const a of acknowledged) {
     for (const b of acknowledged) {
-      if (a.returnedAt < b.invokedAt) assert.ok((positionByToken.get(a.token ?? '') ?? 0) < (positionByToken.get(b.token ?? '') ?? 0), 'order');
+      if (a.returnedAt < b.invokedAt)
+        assert.ok((positionByToken.get(a.token ?? '') ?? 0) < (positionByToken.get(b.token ?? '') ?? 0), 'order');
     }
   }
 }

@@ -5,7 +5,7 @@ import { LIMITS } from '../../ts/base/limits.js';
 import type { SendCapacity } from '../../ts/base/send-capacity.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { errorCodeOrKind, putFrame, decodeResponse, readFrame } from '../support/simulated/frames.js';
+import { decodeResponse, errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const UNBOUNDED = new Uint8Array(0);
@@ -71,7 +71,10 @@ test('a client that does not read large responses is throttled, and other client
   lightClient.send(readFrame(['large']));
   assert.deepEqual(await lightClient.waitForResponses(), ['values']);
   sim.run(500);
-  assert.ok(heavyClient.bytes >= heavyClient.unreadBytesMax && heavyClient.bytes < 2 * heavyClient.unreadBytesMax, `${heavyClient.bytes} bytes unread`);
+  assert.ok(
+    heavyClient.bytes >= heavyClient.unreadBytesMax && heavyClient.bytes < 2 * heavyClient.unreadBytesMax,
+    `${heavyClient.bytes} bytes unread`,
+  );
   heavyClient.unreadBytesMax = Number.POSITIVE_INFINITY;
   sim.kvNode(leader).service.resumeReads();
   assert.deepEqual(new Set(await heavyClient.waitForResponses()), new Set(['values']));

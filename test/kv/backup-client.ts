@@ -9,7 +9,12 @@ import type { Simulation } from '../support/simulated/simulation.js';
  * Sends `frame` to a node and returns the response. Backup files are read asynchronously, so the real event loop must
  * run between steps of virtual time.
  */
-export async function sendRequest(sim: Simulation, nodeId: number, frame: Uint8Array, connection = { alive: true }): Promise<Buffer> {
+export async function sendRequest(
+  sim: Simulation,
+  nodeId: number,
+  frame: Uint8Array,
+  connection = { alive: true },
+): Promise<Buffer> {
   let response: Buffer | undefined;
   const reply = (bytes: Uint8Array): void => {
     response = Buffer.from(bytes);

@@ -5,12 +5,17 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type Compaction, decodeCompactReply, encodeCompactRequest, END_OF_BACKUP } from '../../ts/proto/backup-frames.js';
+import {
+  type Compaction,
+  decodeCompactReply,
+  END_OF_BACKUP,
+  encodeCompactRequest,
+} from '../../ts/proto/backup-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { inspectFiles } from '../../ts/storage/offline-tools.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { sendRequest, part } from './backup-client.js';
+import { part, sendRequest } from './backup-client.js';
 
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
@@ -32,14 +37,20 @@ test('a backup from a follower includes every acknowledged write, and other node
     const written = client.call(leader, putFrame([{ key: `k${i}`, value: `${i}` }]));
     assert.ok(written.kind === 'written');
     const { revision } = written;
-    assert.ok(sim.kvNode(follower).service.status().revision < revision, 'the follower must not have applied the write yet');
+    assert.ok(
+      sim.kvNode(follower).service.status().revision < revision,
+      'the follower must not have applied the write yet',
+    );
     const firstPart = await part(sim, follower, { backup: 7 + i, chunkIndex: 0 });
     assert.ok(firstPart instanceof Buffer, String(firstPart));
     assert.equal(await snapshotRevision(firstPart), revision);
     // Simulates a client that lost the response with its connection, and retries through another node.
     assert.deepEqual(await part(sim, otherFollower, { backup: 7 + i, chunkIndex: 0, node: follower }), firstPart);
     assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: 1, node: follower }), Buffer.alloc(0));
-    assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }), Buffer.alloc(0));
+    assert.deepEqual(
+      await part(sim, leader, { backup: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
+      Buffer.alloc(0),
+    );
     assert.equal(await part(sim, follower, { backup: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });
@@ -69,7 +80,10 @@ test('when a reader disconnects, its backup slot is available to a new backup', 
   for (const reader of readers.slice(2, 4)) reader.alive = false;
   assert.ok((await startBackup(9)) instanceof Buffer);
   assert.equal(await part(sim, leader, { backup: 3, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
-  assert.ok((await part(sim, leader, { backup: 1, chunkIndex: 1 })) instanceof Buffer, 'the backup of a connected reader must stay readable');
+  assert.ok(
+    (await part(sim, leader, { backup: 1, chunkIndex: 1 })) instanceof Buffer,
+    'the backup of a connected reader must stay readable',
+  );
 });
 
 test('when a stalled reader holds all backup slots, its idle backups are evicted for a new one', async () => {

@@ -41,7 +41,11 @@ test('a cluster recreated with the same nodes and addresses gets a different clu
   }
   await using recreated = await startFormedCluster(205);
   assert.notEqual(clusterIdOf(recreated, 1), originalId);
-  assert.equal(sendHello(recreated, 1, originalId)[0]?.[0], FRAME.error, 'a client of the old cluster must be rejected');
+  assert.equal(
+    sendHello(recreated, 1, originalId)[0]?.[0],
+    FRAME.error,
+    'a client of the old cluster must be rejected',
+  );
 });
 
 test('the cluster id is unchanged after crashes and leader changes', async () => {

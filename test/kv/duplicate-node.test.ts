@@ -23,7 +23,10 @@ test('a node that a peer reports as a duplicate does not vote until the report i
   const [duplicate = 0, other = 0] = sim.ids.filter((id) => id !== leader);
   const multiRaft = sim.node(duplicate).endpoint?.handler;
   multiRaft?.onPeerError(leader, DUPLICATE_NODE_ERROR);
-  assertGolden('status of a replica that runs twice', maskNumbers(sim.kvNode(duplicate).service.status().problem ?? ''));
+  assertGolden(
+    'status of a replica that runs twice',
+    maskNumbers(sim.kvNode(duplicate).service.status().problem ?? ''),
+  );
   await sim.crash(leader);
   sim.run(10_000);
   assert.equal(sim.leader([duplicate, other]), 0, 'a leader was elected with the vote of a duplicate node');
@@ -45,7 +48,8 @@ test('a duplicate-node report from an unauthenticated peer does not stop a node 
   await using sim = await Simulation.start({ seed: 403 });
   const leader = sim.waitForLeader();
   const others = sim.ids.filter((id) => id !== leader);
-  for (const id of others) sim.node(id).endpoint?.handler?.onPeerError(leader, { ...DUPLICATE_NODE_ERROR, isAuthenticated: false });
+  for (const id of others)
+    sim.node(id).endpoint?.handler?.onPeerError(leader, { ...DUPLICATE_NODE_ERROR, isAuthenticated: false });
   await sim.crash(leader);
   sim.waitForLeader(others);
 });

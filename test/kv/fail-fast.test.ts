@@ -19,7 +19,13 @@ function responseCode(client: FrameClient, request: number): string {
 }
 
 function watchFrame(): Buffer {
-  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), nextUnsentKey: UNBOUNDED, kinds: 0xff, keysOnly: false };
+  const keys = {
+    first: Buffer.from('x'),
+    end: Buffer.from('y'),
+    nextUnsentKey: UNBOUNDED,
+    kinds: 0xff,
+    keysOnly: false,
+  };
   const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
   const frame = Buffer.from(encodeChangeRequest(request));
   writeFrameHeader(frame, 0, FRAME.watch, 1, 1, deadlineMs);

@@ -87,7 +87,10 @@ test('a leader partitioned into a minority acknowledges nothing and steps down, 
   const leader = sim.waitForLeader(others);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k0', value: 'new' }]))), 'written');
   sim.runUntil(() => sim.kvNode(oldLeader).service.status().role !== 'leader', 'the old leader to step down');
-  sim.runUntil(() => client.responses.has(minorityWrite) && client.responses.has(minorityRead), 'responses from the old leader');
+  sim.runUntil(
+    () => client.responses.has(minorityWrite) && client.responses.has(minorityRead),
+    'responses from the old leader',
+  );
   const [writeResponse, readResponse] = [client.responses.get(minorityWrite), client.responses.get(minorityRead)];
   assert.equal(writeResponse === undefined ? '' : errorCodeOrKind(writeResponse), 'ERAFT_OUTCOME_UNKNOWN');
   assert.equal(readResponse === undefined ? '' : errorCodeOrKind(readResponse), 'ERAFT_NOT_LEADER');
@@ -107,11 +110,18 @@ test('a leader with a stalled disk steps down, and catches up as a follower when
   assert.notEqual(leader, oldLeader);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'b', value: '2' }]))), 'written');
   sim.run(3_000);
-  assert.equal(sim.kvNode(oldLeader).service.status().role, 'follower', 'a node with a stalled disk must neither lead nor campaign');
+  assert.equal(
+    sim.kvNode(oldLeader).service.status().role,
+    'follower',
+    'a node with a stalled disk must neither lead nor campaign',
+  );
   assert.ok(client.responses.has(request));
   sim.node(oldLeader).isDiskStalled = false;
   const [laggingService, leaderService] = [sim.kvNode(oldLeader).service, sim.kvNode(leader).service];
-  sim.runUntil(() => laggingService.status().appliedIndex === leaderService.status().commitIndex, 'the old leader to catch up');
+  sim.runUntil(
+    () => laggingService.status().appliedIndex === leaderService.status().commitIndex,
+    'the old leader to catch up',
+  );
   assert.equal(firstValue(client.call(oldLeader, readFrame(['b']))), '2');
 });
 
@@ -169,7 +179,10 @@ test('a local disk failure found while handling a peer message fails the node, n
   storage.failOperation(1, 'error');
   client.send(leader, putFrame([{ key: 'a', value: '1' }]));
   for (let i = 0; i < 10_000 && storage.failure() === undefined; i++) sim.time.step();
-  assert.ok(storage.failure() !== undefined && multiRaft.failure === null, 'the node must not have noticed the failure yet');
+  assert.ok(
+    storage.failure() !== undefined && multiRaft.failure === null,
+    'the node must not have noticed the failure yet',
+  );
   const { term } = multiRaft.group.raft;
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...snapshotInfo, transfer: 1, index: 1_000, chunks: 3, bytes: 3_000 });
@@ -221,7 +234,10 @@ test('the log is compacted once entries are replicated and flushed, and the data
     assert.equal(errorCodeOrKind(response), 'written');
     sim.run(20);
   }
-  sim.runUntil(() => sim.ids.every((id) => sim.kvNode(id).service.status().firstIndex > 1), 'every log to be compacted');
+  sim.runUntil(
+    () => sim.ids.every((id) => sim.kvNode(id).service.status().firstIndex > 1),
+    'every log to be compacted',
+  );
   for (const id of sim.ids) await sim.crash(id);
   for (const id of sim.ids) await sim.start(id);
   const response = client.call(sim.waitForLeader(), readFrame(['k9', 'k0']));
@@ -263,7 +279,10 @@ for (const healthyRole of ['the leader', 'a follower'] as const) {
     assert.equal(client.responses.has(request), false, sim.describe());
     sim.run(20_000);
     const currentLeader = sim.leader();
-    assert.ok(currentLeader === 0 || sim.kvNode(currentLeader).service.status().term === term, 'a leader was elected without a quorum of working disks');
+    assert.ok(
+      currentLeader === 0 || sim.kvNode(currentLeader).service.status().term === term,
+      'a leader was elected without a quorum of working disks',
+    );
     assert.notEqual(client.responses.get(request)?.kind, 'written');
     for (const id of sim.ids) sim.node(id).isDiskStalled = false;
     assert.equal(errorCodeOrKind(client.call(sim.waitForLeader(), putFrame([{ key: 'a', value: '2' }]))), 'written');
@@ -278,7 +297,10 @@ test('a crashed follower holds back log compaction, and catches up from the log 
   await sim.crash(crashedFollower);
   const big = 'x'.repeat(500_000);
   for (let i = 0; i < 120; i++) {
-    assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${big}` }]))), 'written');
+    assert.equal(
+      errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${big}` }]))),
+      'written',
+    );
     sim.run(20);
   }
   sim.run(3_000);

@@ -6,7 +6,7 @@ import { PendingRequest } from '../../ts/kv/pending-request.js';
 import { Forwarder } from '../../ts/kv/routing/forwarder.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
-import { errorCodeOrKind, decodeResponse, readFrame } from '../support/simulated/frames.js';
+import { decodeResponse, errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 
 test('a forwarded request whose response is lost frees its slot when it expires', () => {
   const context = {

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Message } from '../../ts/raft/index.js';
-import { refusedByPeer, type PeerError } from '../../ts/transport/peer-error.js';
+import { type PeerError, refusedByPeer } from '../../ts/transport/peer-error.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -19,7 +19,9 @@ const assertGolden = goldenFile(import.meta.url);
 function deliver(sim: Simulation, message: Message): string {
   const frame = encodeRaftFrame([{ group: 1, message, recordBytes: 0 }]);
   try {
-    sim.node(message.to).peerEvents?.onFrame(message.from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
+    sim
+      .node(message.to)
+      .peerEvents?.onFrame(message.from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
     return '';
   } catch (error) {
     assert.ok(EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST', String(error));
@@ -69,7 +71,8 @@ test('a message that contradicts the state of the leader is rejected, and the le
     );
     for (const session of [1, 2]) {
       const rejection = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
-      if (session === from || rejection !== '') assertGolden('acknowledgement of an unsent index', maskNumbers(rejection));
+      if (session === from || rejection !== '')
+        assertGolden('acknowledgement of an unsent index', maskNumbers(rejection));
     }
   }
   assert.equal(sim.node(leader).failure, null);

@@ -29,7 +29,10 @@ test('a leader that loses its connection to one follower keeps its leadership an
   const { term } = simulation.node(leader).raft ?? assert.fail();
   const follower = simulation.ids.find((id) => id !== leader) ?? 0;
   simulation.hub.disconnect(leader, follower);
-  simulation.runUntil(() => simulation.node(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
+  simulation.runUntil(
+    () => simulation.node(follower).raft?.role === 'preCandidate',
+    'the follower to start a pre-vote',
+  );
   simulation.run(100);
   simulation.hub.heal();
   simulation.runUntil(() => simulation.node(follower).raft?.leader === leader, 'the follower to rejoin the leader');

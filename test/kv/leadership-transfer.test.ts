@@ -11,7 +11,9 @@ const assertGolden = goldenFile(import.meta.url);
 /** An election timeout far longer than any test here, so that only a leadership transfer can cause an election. */
 const NO_ELECTION_TIMEOUT = { electionTimeoutMs: 600_000 };
 
-async function startWithoutElectionTimeout(seed: number): Promise<{ sim: Simulation; client: FrameClient; leader: number }> {
+async function startWithoutElectionTimeout(
+  seed: number,
+): Promise<{ sim: Simulation; client: FrameClient; leader: number }> {
   const sim = await Simulation.start({ seed, options: NO_ELECTION_TIMEOUT });
   sim.runUntil(() => sim.ids.every((id) => sim.node(id).kvNode?.service.role === 'follower'), 'members');
   sim.node(1).raft?.campaign();
@@ -51,7 +53,11 @@ test('during a leadership transfer, requests to any node succeed', async () => {
     sim.run(100);
     assert.notEqual(sim.leader(), leader);
     assert.notEqual(sim.leader(), 0);
-    assert.deepEqual(responseCodes(client, [...requestsBefore, ...requestsDuring]), new Set(['written', 'values']), `seed ${seed}`);
+    assert.deepEqual(
+      responseCodes(client, [...requestsBefore, ...requestsDuring]),
+      new Set(['written', 'values']),
+      `seed ${seed}`,
+    );
   }
 });
 

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
 import { errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { checkAppendHistory, AppendClient } from './append-workload.js';
+import { AppendClient, checkAppendHistory } from './append-workload.js';
 
 for (const seed of seeds(301, 302, 303, 304)) {
   test(`reads and appends are linearizable under leader changes, crashes and partitions; seed ${seed}`, async () => {
@@ -43,7 +43,10 @@ for (const seed of seeds(301, 302, 303, 304)) {
     const finalRead = new FrameClient(sim).call(leader, readFrame(['log']));
     assert.equal(errorCodeOrKind(finalRead), 'values', sim.describe());
     const operations = clients.flatMap((client) => client.operations);
-    assert.ok(operations.filter((operation) => operation.outcome === 'ok').length > 100, 'too few operations succeeded');
+    assert.ok(
+      operations.filter((operation) => operation.outcome === 'ok').length > 100,
+      'too few operations succeeded',
+    );
     checkAppendHistory(operations, finalRead.kind === 'values' ? (finalRead.values[0] ?? '') : '');
   });
 }

@@ -11,7 +11,10 @@ import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const write = (client: FrameClient, nodeId: number, key: string): void =>
-  assert.equal(errorCodeOrKind(client.call(nodeId, putFrame([{ key, value: `of ${key}` }], { deadlineMs: 10_000 }))), 'written');
+  assert.equal(
+    errorCodeOrKind(client.call(nodeId, putFrame([{ key, value: `of ${key}` }], { deadlineMs: 10_000 }))),
+    'written',
+  );
 
 const statusProblem = (sim: Simulation, id: number): string => sim.kvNode(id).service.status().problem ?? '';
 
@@ -66,7 +69,10 @@ test('a replica with a corrupt log does not vote while only one of its two peers
   assert.notEqual(sim.node(damaged).injectBitRot(1), '');
   await sim.start(damaged);
   sim.run(10_000);
-  assertGolden('one of two peers has answered', statusProblem(sim, damaged).replace(corruptionOf(sim, damaged), '<damage>'));
+  assertGolden(
+    'one of two peers has answered',
+    statusProblem(sim, damaged).replace(corruptionOf(sim, damaged), '<damage>'),
+  );
   assert.equal(sim.leader(), 0, 'no leader may be elected, because one of the two running nodes is under repair');
   await sim.start(otherFollower);
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');

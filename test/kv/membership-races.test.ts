@@ -110,9 +110,14 @@ test('a node that joins after log compaction receives a snapshot whose configura
   writeUntilCompacted(sim, client, 1, 8);
   await compact(sim, 1);
   const joined = [await joinNode(sim, client), await joinNode(sim, client)];
-  const isCaughtUp = (id: number) => sim.kvNode(id).service.status().appliedIndex === raft(sim, sim.waitForLeader()).commit;
+  const isCaughtUp = (id: number) =>
+    sim.kvNode(id).service.status().appliedIndex === raft(sim, sim.waitForLeader()).commit;
   const hasThreeVoters = () => raft(sim, sim.waitForLeader()).conf.voters.length === 3;
-  sim.runUntil(() => joined.every(isCaughtUp) && hasThreeVoters(), 'both new nodes to catch up and become voters', 60_000);
+  sim.runUntil(
+    () => joined.every(isCaughtUp) && hasThreeVoters(),
+    'both new nodes to catch up and become voters',
+    60_000,
+  );
 });
 
 test('a node that was down during a join votes for the new node and accepts its entries', async () => {
@@ -130,7 +135,10 @@ test('a node that was down during a join votes for the new node and accepts its 
   await sim.start(lagging);
   assert.equal(sim.waitForLeader([lagging, newNode]), newNode);
   write(sim, client, newNode);
-  sim.runUntil(() => sim.kvNode(lagging).service.status().lastIndex === raft(sim, newNode).lastIndex, 'the restarted node to catch up');
+  sim.runUntil(
+    () => sim.kvNode(lagging).service.status().lastIndex === raft(sim, newNode).lastIndex,
+    'the restarted node to catch up',
+  );
 });
 
 test('a new leader does not make a membership change whose quorum needs a member that has not responded', async () => {
@@ -143,7 +151,10 @@ test('a new leader does not make a membership change whose quorum needs a member
   sim.run(5_000);
   transferLeadership(sim, leader);
   sim.runUntil(() => sim.leader() === alive, 'the live follower to become leader');
-  assert.equal(errorCodeOrKind(client.call(alive, membersFrame({ type: 'remove', id: leader }, 3_000))), 'ERAFT_TIMEOUT');
+  assert.equal(
+    errorCodeOrKind(client.call(alive, membersFrame({ type: 'remove', id: leader }, 3_000))),
+    'ERAFT_TIMEOUT',
+  );
   write(sim, client, sim.waitForLeader());
 });
 
@@ -165,7 +176,10 @@ test('a join request with an invalid address is rejected', async () => {
   const client = new FrameClient(sim);
   const uid = '0123456789abcdef';
   for (const address of ['abc', 'host:0', 'host:x', ':1', 'a b:1']) {
-    const response = client.call(sim.waitForLeader(), membersFrame({ type: 'join', uid, address, ...toBuildInfo(BUILD) }, 3_000));
+    const response = client.call(
+      sim.waitForLeader(),
+      membersFrame({ type: 'join', uid, address, ...toBuildInfo(BUILD) }, 3_000),
+    );
     assert.equal(errorCodeOrKind(response), 'ERAFT_BAD_REQUEST', address);
   }
 });
@@ -246,7 +260,11 @@ test('when the leader crashes, a removed node redirects its clients to the new l
   changeMembership(sim, client, { type: 'remove', id: removed ?? 0 });
   await sim.crash(leader);
   const newLeader = sim.waitForLeader(remaining);
-  sim.runUntil(() => sim.kvNode(removed ?? 0).service.leader.id === newLeader, 'the removed node to redirect to the new leader', 10_000);
+  sim.runUntil(
+    () => sim.kvNode(removed ?? 0).service.leader.id === newLeader,
+    'the removed node to redirect to the new leader',
+    10_000,
+  );
 });
 
 test('a repaired replica has the current configuration, even if its configuration entries were lost', async () => {
@@ -256,7 +274,10 @@ test('a repaired replica has the current configuration, even if its configuratio
   sim.run(500);
   const put = (): void => {
     for (let i = 0; i < 20; i++) {
-      assert.equal(errorCodeOrKind(client.call(sim.waitForLeader(), putFrame([{ key: 'k', value: `${i}` }]))), 'written');
+      assert.equal(
+        errorCodeOrKind(client.call(sim.waitForLeader(), putFrame([{ key: 'k', value: `${i}` }]))),
+        'written',
+      );
       sim.run(5);
     }
   };

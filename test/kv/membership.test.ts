@@ -7,7 +7,7 @@ import { seeds } from '../support/seeds.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { changeMembership, joinNode } from '../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { checkAppendHistory, AppendClient } from './append-workload.js';
+import { AppendClient, checkAppendHistory } from './append-workload.js';
 
 const formatRoles = ({ nodes }: MembersReply): string => nodes.map(({ id, role }) => `${id} ${role}`).join(', ');
 
@@ -40,7 +40,10 @@ test('a standalone store keeps its data as it grows to five nodes, replaces a no
   await sim.crash(5);
   const newNode = await joinNode(sim, adminClient);
   changeMembership(sim, adminClient, { type: 'replace', id: 5, by: newNode });
-  assert.equal(formatRoles(changeMembership(sim, adminClient, { type: 'list' })), '1 voter, 2 voter, 3 voter, 4 voter, 6 voter');
+  assert.equal(
+    formatRoles(changeMembership(sim, adminClient, { type: 'list' })),
+    '1 voter, 2 voter, 3 voter, 4 voter, 6 voter',
+  );
   const leader = sim.waitForLeader();
   changeMembership(sim, adminClient, { type: 'remove', id: leader });
   sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
@@ -91,7 +94,9 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       runWorkload(60);
       const newNode = await joinNode(sim, adminClient);
       runWorkload(60);
-      const members = changeMembership(sim, adminClient, { type: 'list' }, step).nodes.filter(({ id }) => id !== newNode);
+      const members = changeMembership(sim, adminClient, { type: 'list' }, step).nodes.filter(
+        ({ id }) => id !== newNode,
+      );
       const victim = members[Math.floor(sim.random() * members.length)]?.id ?? 0;
       const fault = Math.floor(sim.random() * 4);
       if (fault === 0) await sim.crash(victim);
@@ -112,7 +117,10 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       clients.flatMap((client) => client.operations),
       finalRead.values[0] ?? '',
     );
-    assert.equal(changeMembership(sim, adminClient, { type: 'list' }).nodes.filter(({ role }) => role === 'voter').length, 3);
+    assert.equal(
+      changeMembership(sim, adminClient, { type: 'list' }).nodes.filter(({ role }) => role === 'voter').length,
+      3,
+    );
   });
 }
 

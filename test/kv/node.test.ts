@@ -8,11 +8,18 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { toJoinResult } from '../../ts/embed/join.js';
-import { type JoinResult, type JoinRequest, KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { type JoinRequest, type JoinResult, KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { type DecodedResponse, errorCodeOrKind, membersFrame, putFrame, decodeResponse, readFrame } from '../support/simulated/frames.js';
+import {
+  type DecodedResponse,
+  decodeResponse,
+  errorCodeOrKind,
+  membersFrame,
+  putFrame,
+  readFrame,
+} from '../support/simulated/frames.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
@@ -55,7 +62,9 @@ test('a standalone store becomes leader, responds to pending requests on close, 
     const roles: string[] = [];
     first.events.on('state', (role) => roles.push(role));
     await first.ready();
-    const writes = Array.from({ length: 200 }, (_, i) => sendRequest(first, putFrame([{ key: `k${i}`, value: `v${i}` }])));
+    const writes = Array.from({ length: 200 }, (_, i) =>
+      sendRequest(first, putFrame([{ key: `k${i}`, value: `v${i}` }])),
+    );
     for (const response of await Promise.all(writes)) assert.equal(errorCodeOrKind(response), 'written');
     assert.deepEqual(first.service.getCached(Buffer.from('k7')), new Uint8Array(Buffer.from('v7')));
     assert.equal(first.service.getCached(Buffer.from('nothing')), undefined);

@@ -6,7 +6,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { joinNode } from '../support/simulated/membership.js';
-import { base64, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import { base64, requestPlacement, runForAsync, runUntilAsync, withGroup } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -46,7 +46,11 @@ test('shards are balanced over five nodes, and a moved shard is on the requested
   assert.deepEqual([...(movedShard?.nodes ?? [])].sort(), [...targetNodes].sort());
   for (const id of sim.ids) {
     const response = client.call(id, withGroup(first.shard, readFrame(['a'])));
-    assert.deepEqual(response.kind === 'values' && response.values, ['of a'], `read through node ${id}: ${errorCodeOrKind(response)}`);
+    assert.deepEqual(
+      response.kind === 'values' && response.values,
+      ['of a'],
+      `read through node ${id}: ${errorCodeOrKind(response)}`,
+    );
   }
 });
 
@@ -60,7 +64,8 @@ test('removing a node first moves its replicas to other nodes', async () => {
   const request = client.send(leader, membersFrame({ type: 'remove', id: leavingNode }, 60_000));
   await runUntilAsync(sim, () => client.responses.has(request), 'the node to be removed', 60_000);
   assert.equal(errorCodeOrKind(client.responses.get(request) ?? { kind: 'other', frame: 0 }), 'members');
-  for (const { nodes, learners } of await shardsOf(sim, leader)) assert.ok(![...nodes, ...learners].includes(leavingNode));
+  for (const { nodes, learners } of await shardsOf(sim, leader))
+    assert.ok(![...nodes, ...learners].includes(leavingNode));
 });
 
 test('when a replacement is rejected, the node keeps its replicas', async () => {
@@ -68,7 +73,8 @@ test('when a replacement is rejected, the node keeps its replicas', async () => 
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   for (const key of ['g', 'n']) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
-  const placements = (shards: readonly ShardInfo[]): unknown => shards.map(({ shard, nodes }) => [shard, [...nodes].sort()]);
+  const placements = (shards: readonly ShardInfo[]): unknown =>
+    shards.map(({ shard, nodes }) => [shard, [...nodes].sort()]);
   const before = placements(await waitForPlacement(sim, leader));
   const [id = 0, by = 0] = sim.ids.filter((other) => other !== leader);
   const request = client.send(leader, membersFrame({ type: 'replace', id, by }, 60_000));
@@ -105,7 +111,8 @@ test('a move that times out reports the unreachable node or the leaderless shard
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
   const [first = 0, second = 0] = (await waitForPlacement(sim, leader)).map(({ shard }) => shard);
   const crashedNode = sim.ids.find((id) => id !== leader) ?? 0;
-  const move = (shard: number, nodes: readonly number[]) => requestPlacement(sim, leader, { type: 'move', shard, nodes });
+  const move = (shard: number, nodes: readonly number[]) =>
+    requestPlacement(sim, leader, { type: 'move', shard, nodes });
   await move(second, [crashedNode]);
   await sim.crash(crashedNode);
   await runForAsync(sim, 1_000);

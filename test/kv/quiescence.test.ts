@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
-import { base64, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import { base64, requestPlacement, runForAsync, runUntilAsync, withGroup } from '../support/simulated/shards.js';
 import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 test('an idle shard quiesces, unquiesces for a request, and elects a new leader when its leader crashes', async () => {
@@ -16,11 +16,16 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   const terms = (): unknown => sim.ids.map((id) => sim.node(id).multiRaft?.groups.map(({ raft }) => raft.term));
   const termsBefore = JSON.stringify(terms());
   sim.run(150_000);
-  assert.deepEqual([quiescedNodeCount(), JSON.stringify(terms())], [3, termsBefore], 'the shards must stay quiesced, in the same terms');
+  assert.deepEqual(
+    [quiescedNodeCount(), JSON.stringify(terms())],
+    [3, termsBefore],
+    'the shards must stay quiesced, in the same terms',
+  );
   assert.equal(errorCodeOrKind(client.call(metaLeader, withGroup(3, putFrame([{ key: 'x', value: '1' }])))), 'written');
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce again');
   const shardLeader =
-    sim.ids.find((id) => sim.node(id).multiRaft?.groups.find((replica) => replica.id === 3)?.raft.role === 'leader') ?? 0;
+    sim.ids.find((id) => sim.node(id).multiRaft?.groups.find((replica) => replica.id === 3)?.raft.role === 'leader') ??
+    0;
   await sim.crash(shardLeader);
   const [other = 0] = sim.ids.filter((id) => id !== shardLeader);
   const response = client.call(other, withGroup(3, readFrame(['x'])));
@@ -33,12 +38,18 @@ test('when the leader of a quiesced shard is partitioned, a new leader is electe
   const metaLeader = sim.waitForLeader();
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('m') });
   const replicaAt = (id: number) => sim.node(id).multiRaft?.find(3);
-  sim.runUntil(() => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2), 'both shards to quiesce on all nodes');
+  sim.runUntil(
+    () => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2),
+    'both shards to quiesce on all nodes',
+  );
   const shardLeader = sim.ids.find((id) => replicaAt(id)?.raft.role === 'leader') ?? 0;
   const others = sim.ids.filter((id) => id !== shardLeader);
   sim.hub.partition([shardLeader], others);
   sim.runUntil(() => others.some((id) => replicaAt(id)?.raft.role === 'leader'), 'a new leader');
-  assert.equal(errorCodeOrKind(client.call(others[0] ?? 0, withGroup(3, putFrame([{ key: 'x', value: '2' }])))), 'written');
+  assert.equal(
+    errorCodeOrKind(client.call(others[0] ?? 0, withGroup(3, putFrame([{ key: 'x', value: '2' }])))),
+    'written',
+  );
   const staleRead = client.call(shardLeader, withGroup(3, readFrame(['x'], { deadlineMs: 1_000 })));
   assert.notEqual(staleRead.kind, 'values');
 });
@@ -50,7 +61,11 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
   const replicaAt = (id: number) => sim.node(id).multiRaft?.find(3);
   const currentMetaLeader = (): number => sim.leader(sim.ids);
   const shardLeader = (): number => sim.ids.find((id) => replicaAt(id)?.raft.role === 'leader') ?? 0;
-  await runUntilAsync(sim, () => shardLeader() !== 0 && shardLeader() !== currentMetaLeader(), 'a node other than the meta leader to lead shard 3');
+  await runUntilAsync(
+    sim,
+    () => shardLeader() !== 0 && shardLeader() !== currentMetaLeader(),
+    'a node other than the meta leader to lead shard 3',
+  );
   const allQuiesced = (): boolean => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2);
   await runUntilAsync(sim, allQuiesced, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {
@@ -64,7 +79,8 @@ test('a shard quiesces even if latency is so high that heartbeat responses are a
   await requestPlacement(sim, sim.waitForLeader(), { type: 'split', key: base64('m') });
   sim.hub.faultModel = () => ({ delays: [120], inOrder: true });
   const client = new FrameClient(sim);
-  for (const key of ['a', 'x']) client.call(sim.waitForLeader(), withGroup(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
+  for (const key of ['a', 'x'])
+    client.call(sim.waitForLeader(), withGroup(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
   const allQuiesced = (): boolean => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2);
   await runUntilAsync(sim, allQuiesced, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {

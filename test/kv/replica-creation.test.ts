@@ -3,7 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
-import { replicaOn, pauseApply, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import {
+  pauseApply,
+  replicaOn,
+  requestPlacement,
+  runForAsync,
+  runUntilAsync,
+  withGroup,
+} from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 /** The shard that has all user keys after a split at the empty key, which leaves none in the meta group. */
@@ -90,8 +97,16 @@ test('a node rolled back to before a split does not recreate its replica of the 
   await writeThenRollBack(sim, members);
   await sim.crash(leader); // Restarting the leader ends its leadership, so it cannot repair the replica for a while.
   for (const id of [leader, lagging, rolledBack]) await sim.start(id);
-  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === true, 'the peers to report the rollback');
-  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === false, 'the meta group replica to be repaired');
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.isRepairingLog === true,
+    'the peers to report the rollback',
+  );
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.isRepairingLog === false,
+    'the meta group replica to be repaired',
+  );
   await runForAsync(sim, 100);
   await assertNoElectionWithoutLeader(sim, members);
 });
@@ -108,8 +123,13 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
   await writeThenRollBack(sim, members);
   for (const id of [lagging, rolledBack]) await sim.start(id);
-  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === true, 'the peers to report the rollback');
-  const isRepairedOrRecreated = (): boolean => sim.node(rolledBack).multiRaft?.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.isRepairingLog === true,
+    'the peers to report the rollback',
+  );
+  const isRepairedOrRecreated = (): boolean =>
+    sim.node(rolledBack).multiRaft?.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
   await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
   await assertNoElectionWithoutLeader(sim, members);
 });
@@ -133,7 +153,11 @@ async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader:
   void requestPlacement(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
   await runUntilAsync(sim, () => replicaOn(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
   void sim.node(leader).multiRaft?.compact();
-  await runUntilAsync(sim, () => (replicaOn(sim, leader, 1)?.raft.firstIndex ?? 0) > lastIndexAtCrash + 1, 'the log to be compacted past the crashed follower');
+  await runUntilAsync(
+    sim,
+    () => (replicaOn(sim, leader, 1)?.raft.firstIndex ?? 0) > lastIndexAtCrash + 1,
+    'the log to be compacted past the crashed follower',
+  );
   await sim.crash(other);
   await sim.start(snapshotReceiver);
   return [leader, snapshotReceiver];
@@ -149,7 +173,11 @@ test('a child shard forms a quorum with a member that skipped the split by insta
 test('a replica of a child shard does not campaign while its log is empty', async () => {
   await using sim = await Simulation.start({ seed: 944, options: SHORT_LOGS });
   const [leader, snapshotReceiver] = await skipSplitWithSnapshot(sim);
-  await runUntilAsync(sim, () => replicaOn(sim, snapshotReceiver, SHARD) !== undefined, 'the follower to create its replica of the child shard');
+  await runUntilAsync(
+    sim,
+    () => replicaOn(sim, snapshotReceiver, SHARD) !== undefined,
+    'the follower to create its replica of the child shard',
+  );
   await sim.crash(leader);
   const node = replicaOn(sim, snapshotReceiver, SHARD)?.raft;
   assert.equal(node?.lastIndex, 0, 'the log must still be empty');

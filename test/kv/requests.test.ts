@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
-import { FRAME, encodeFrame } from '../../ts/proto/frame.js';
+import { encodeFrame, FRAME } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
-import { errorCodeOrKind, putFrame, decodeResponse, readFrame } from '../support/simulated/frames.js';
+import { decodeResponse, errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 test('a follower forwards writes and reads, and sends the leader hint only once', async () => {
@@ -34,7 +34,9 @@ test('writes that arrive in one turn share one log entry, and their responses ar
   assert.equal(after.proposals - before.proposals, 1);
   assert.equal(after.proposedCommands - before.proposedCommands, 50);
   assert.deepEqual([...client.responses.keys()], requests);
-  const revisions = requests.map((requestId) => client.responses.get(requestId)).map((response) => (response?.kind === 'written' ? response.revision : -1));
+  const revisions = requests
+    .map((requestId) => client.responses.get(requestId))
+    .map((response) => (response?.kind === 'written' ? response.revision : -1));
   assert.deepEqual(
     revisions,
     revisions.map((_, i) => (revisions[0] ?? 0) + i),
@@ -50,7 +52,10 @@ test('a stale read with minRevision waits until the follower has that revision, 
   const revision = written.kind === 'written' ? written.revision : 0;
   const response = client.call(follower, readFrame(['a'], { stale: true, minRevision: revision }));
   assert.deepEqual(response.kind === 'values' && response.values, ['1']);
-  const timedOut = client.call(follower, readFrame(['a'], { stale: true, minRevision: revision + 100, deadlineMs: 300 }));
+  const timedOut = client.call(
+    follower,
+    readFrame(['a'], { stale: true, minRevision: revision + 100, deadlineMs: 300 }),
+  );
   assert.ok(timedOut.kind === 'error' && timedOut.error.code === 'ERAFT_READ_TIMEOUT');
   assertMentions(timedOut.error.message, follower, revision + 100);
   assert.equal(sim.kvNode(follower).metrics().readsWaiting, 0);
@@ -60,7 +65,10 @@ test('without a leader, a write waits until its deadline, and is not applied if 
   await using sim = new Simulation({ seed: 204 });
   await sim.start(1);
   const client = new FrameClient(sim);
-  assert.equal(errorCodeOrKind(client.call(1, putFrame([{ key: 'a', value: '1' }], { deadlineMs: 500 }))), 'ERAFT_UNAVAILABLE');
+  assert.equal(
+    errorCodeOrKind(client.call(1, putFrame([{ key: 'a', value: '1' }], { deadlineMs: 500 }))),
+    'ERAFT_UNAVAILABLE',
+  );
   assert.equal(errorCodeOrKind(client.call(1, readFrame(['a'], { deadlineMs: 500 }))), 'ERAFT_READ_TIMEOUT');
   const longDeadlineWrite = client.send(1, putFrame([{ key: 'a', value: '2' }], { deadlineMs: 60_000 }));
   await sim.start(2);
@@ -91,7 +99,9 @@ test('when the connection to the leader breaks, a forwarded write has an unknown
   const read = client.send(follower, readFrame(['a']));
   sim.hub.disconnect(leader, follower);
   sim.run(1);
-  const codes = [write, read].map((requestId) => client.responses.get(requestId)).map((response) => (response === undefined ? '' : errorCodeOrKind(response)));
+  const codes = [write, read]
+    .map((requestId) => client.responses.get(requestId))
+    .map((response) => (response === undefined ? '' : errorCodeOrKind(response)));
   assert.deepEqual(codes, ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_UNAVAILABLE']);
 });
 
@@ -103,11 +113,18 @@ test('requests over a limit are rejected with ERAFT_OVERLOADED and consume no ca
   const client = new FrameClient(sim);
   const codes = (requests: number[]): string[] => {
     sim.runUntil(() => requests.every((requestId) => client.responses.has(requestId)), 'answers');
-    return requests.map((requestId) => client.responses.get(requestId)).map((response) => (response === undefined ? '' : errorCodeOrKind(response)));
+    return requests
+      .map((requestId) => client.responses.get(requestId))
+      .map((response) => (response === undefined ? '' : errorCodeOrKind(response)));
   };
   const overloaded = 'ERAFT_OVERLOADED';
   const put = (): Buffer => putFrame([{ key: 'a', value: '1' }]);
-  assert.deepEqual(codes([1, 2, 3, 4].map(() => client.send(leader, put()))), ['written', 'written', 'written', overloaded]);
+  assert.deepEqual(codes([1, 2, 3, 4].map(() => client.send(leader, put()))), [
+    'written',
+    'written',
+    'written',
+    overloaded,
+  ]);
   assert.deepEqual(codes([1, 2, 3].map(() => client.send(leader, readFrame(['a'])))), ['values', 'values', overloaded]);
   assert.deepEqual(codes([1, 2, 3].map(() => client.send(follower, put()))), ['written', 'written', overloaded]);
   assert.deepEqual(codes([1, 2, 3].map(() => client.send(leader, put()))), ['written', 'written', 'written']);
@@ -156,7 +173,10 @@ test('each malformed frame gets the matching error code, and valid requests are 
   const client = new FrameClient(sim);
   const { service } = sim.kvNode(1);
   const replies: string[] = [];
-  const connection = { alive: true, reply: (frame: Uint8Array) => void replies.push(errorCodeOrKind(decodeResponse(frame))) };
+  const connection = {
+    alive: true,
+    reply: (frame: Uint8Array) => void replies.push(errorCodeOrKind(decodeResponse(frame))),
+  };
   const frames: Uint8Array[] = [
     new Uint8Array(0),
     new Uint8Array(15),
@@ -205,7 +225,10 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
     keysOnly: false,
     pageBytes: 0,
   };
-  const first = client.call(follower, Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 1 })));
+  const first = client.call(
+    follower,
+    Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 1 })),
+  );
   assert.deepEqual(first, { kind: 'other', frame: FRAME.scanPage });
   const unknownSnapshot = client.call(
     follower,
@@ -232,6 +255,8 @@ test('the cluster status lists every node, and marks a crashed node as unreachab
     await Promise.resolve();
     await new Promise((done) => setImmediate(done));
   }
-  const expected = sim.ids.map((id) => (id === leader ? 'leader' : id === crashedFollower ? 'unreachable' : 'follower'));
+  const expected = sim.ids.map((id) =>
+    id === leader ? 'leader' : id === crashedFollower ? 'unreachable' : 'follower',
+  );
   assert.deepEqual(roles, expected);
 });

@@ -10,9 +10,9 @@ import { readBackupEntries } from '../simulation/backup-file.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
-import { base64, withGroup, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import { base64, requestPlacement, runUntilAsync, withGroup } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { sendRequest, backup } from './backup-client.js';
+import { backup, sendRequest } from './backup-client.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -22,7 +22,9 @@ const valueOf = (key: string): string =>
   Array.from({ length: 2_000 }, (_, i) => createHash('sha512').update(`${key}${i}`).digest('base64')).join('');
 
 /** Starts five nodes with four shards. Also returns a node, `backupNode`, that has no replica of `remoteShard`. */
-async function startShardedCluster(seed: number): Promise<{ sim: Simulation; leader: number; backupNode: number; remoteShard: ShardInfo }> {
+async function startShardedCluster(
+  seed: number,
+): Promise<{ sim: Simulation; leader: number; backupNode: number; remoteShard: ShardInfo }> {
   const sim = await Simulation.start({ seed, ids: [1, 2, 3, 4, 5] });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
@@ -37,7 +39,8 @@ async function startShardedCluster(seed: number): Promise<{ sim: Simulation; lea
     const backupNode = sim.ids.find((id) => id !== leader && !remoteShard?.nodes.includes(id));
     if (isSettled && remoteShard !== undefined && backupNode !== undefined) {
       const replicaCount = shards.filter(({ nodes }) => nodes.includes(backupNode)).length;
-      if (sim.kvNode(backupNode).service.status().shardsHeld === replicaCount) return { sim, leader, backupNode, remoteShard };
+      if (sim.kvNode(backupNode).service.status().shardsHeld === replicaCount)
+        return { sim, leader, backupNode, remoteShard };
     }
     const end = sim.time.now() + 100;
     await runUntilAsync(sim, () => sim.time.now() >= end, 'time to pass');
@@ -83,7 +86,10 @@ test('a backup from a node that missed a split has the current values of the key
   const countBeforeSplit = replicaCount();
   const { shards } = await requestPlacement(sim, leader, { type: 'split', key: base64('t') });
   const newestShard = shards.at(-1)?.shard ?? 0;
-  assert.equal(errorCodeOrKind(client.call(leader, withGroup(newestShard, putFrame([{ key: 'x', value: 'after' }])))), 'written');
+  assert.equal(
+    errorCodeOrKind(client.call(leader, withGroup(newestShard, putFrame([{ key: 'x', value: 'after' }])))),
+    'written',
+  );
   assert.equal(replicaCount(), countBeforeSplit, 'the node must have missed the split');
   sim.hub.partition();
   const bytes = await backup(sim, staleNode, 1);
@@ -111,7 +117,11 @@ test('a backup that times out on a shard without a quorum names the shard in its
   await using _ = sim;
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
   for (let partIndex = 0; ; partIndex++) {
-    const response = await sendRequest(sim, backupNode, encodeBackupRequest({ backup: 1, node: 0, chunkIndex: partIndex }));
+    const response = await sendRequest(
+      sim,
+      backupNode,
+      encodeBackupRequest({ backup: 1, node: 0, chunkIndex: partIndex }),
+    );
     if (response[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(response));
     assert.equal(code, 'ERAFT_READ_TIMEOUT');

@@ -13,7 +13,11 @@ const IDS = [1, 2, 3, 4, 5];
  * Writes large values, which soon exceed the log limit, while it crashes one node at a time and partitions minorities.
  * Returns the number of snapshots that nodes had installed when they were crashed.
  */
-async function writeUnderFaults(sim: Simulation, client: FrameClient, acknowledged: Map<string, string>): Promise<number> {
+async function writeUnderFaults(
+  sim: Simulation,
+  client: FrameClient,
+  acknowledged: Map<string, string>,
+): Promise<number> {
   let crashedNode = 0;
   let snapshotsInstalled = 0;
   for (let i = 0; i < 120; i++) {
@@ -61,7 +65,11 @@ for (const seed of [402]) {
       'written',
     );
     const commitIndex = sim.kvNode(leader).service.status().commitIndex;
-    sim.runUntil(() => IDS.every((id) => sim.kvNode(id).service.status().appliedIndex >= commitIndex), 'all nodes to catch up', 60_000);
+    sim.runUntil(
+      () => IDS.every((id) => sim.kvNode(id).service.status().appliedIndex >= commitIndex),
+      'all nodes to catch up',
+      60_000,
+    );
     for (const id of IDS) {
       snapshotsInstalled += sim.kvNode(id).metrics().snapshotsInstalled;
       const keys = [...acknowledged.keys(), 'last'];

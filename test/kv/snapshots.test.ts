@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
-import { errorCodeOrKind, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { deleteFrame, errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const MiB = 1024 * 1024;
@@ -37,7 +37,11 @@ function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: numbe
 }
 
 const waitForCatchUp = (sim: Simulation, id: number, leader: number): void =>
-  sim.runUntil(() => status(sim, id).appliedIndex === status(sim, leader).commitIndex, `node ${id} to catch up`, 60_000);
+  sim.runUntil(
+    () => status(sim, id).appliedIndex === status(sim, leader).commitIndex,
+    `node ${id} to catch up`,
+    60_000,
+  );
 
 describe('a follower that was down while the log was compacted', () => {
   test('catches up from a snapshot and the log, and drops the keys that were deleted while it was down', async () => {
@@ -64,7 +68,11 @@ describe('a follower that was down while the log was compacted', () => {
     await sim.crash(lagging);
     await sim.start(lagging);
     waitForCatchUp(sim, lagging, leader);
-    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], true), [undefined, 'all alon', 'wards']);
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], true), [
+      undefined,
+      'all alon',
+      'wards',
+    ]);
     // The installed state must also be correct after a leader change.
     await sim.crash(leader);
     sim.waitForLeader(sim.ids.filter((id) => id !== leader));
@@ -84,7 +92,10 @@ describe('a follower that was down while the log was compacted', () => {
       for (let i = 0; i < 20; i++) write(client, leader, `random${i}`, randomValue(sim));
       sim.run(1_000);
       await sim.start(lagging);
-      sim.runUntil(() => sim.kvNode(lagging).metrics().snapshotReceivedBytes > 4 * MiB, 'part of the snapshot to arrive');
+      sim.runUntil(
+        () => sim.kvNode(lagging).metrics().snapshotReceivedBytes > 4 * MiB,
+        'part of the snapshot to arrive',
+      );
       const victim = restartedRole === 'receiver' ? lagging : leader;
       const { snapshotReceivedBytes } = sim.kvNode(lagging).metrics();
       await sim.node(victim).stop();
@@ -98,7 +109,10 @@ describe('a follower that was down while the log was compacted', () => {
       const snapshotSize = status(sim, leader).snapshotBytes;
       assert.equal(snapshotsInstalled, 1);
       const totalReceived = restartedRole === 'receiver' ? snapshotReceivedBytes + receivedAtEnd : receivedAtEnd;
-      assert.ok(totalReceived < snapshotSize + 2.5 * MiB, `received ${totalReceived} bytes for a snapshot of ${snapshotSize} bytes`);
+      assert.ok(
+        totalReceived < snapshotSize + 2.5 * MiB,
+        `received ${totalReceived} bytes for a snapshot of ${snapshotSize} bytes`,
+      );
     });
   }
 
@@ -145,7 +159,11 @@ test('while a follower installs a snapshot, it serves stale reads from the old s
   sim.runUntil(() => status(sim, lagging).installing, 'the installation to begin', 30_000);
   sim.node(lagging).isDiskStalled = true;
   assert.deepEqual(readValuePrefixes(client, lagging, ['kept'], true), ['all alon']);
-  assert.deepEqual(readValuePrefixes(client, lagging, ['kept']), ['since th'], 'the leader must serve the linearizable read');
+  assert.deepEqual(
+    readValuePrefixes(client, lagging, ['kept']),
+    ['since th'],
+    'the leader must serve the linearizable read',
+  );
   write(client, lagging, 'through', 'the leader');
   sim.node(lagging).isDiskStalled = false;
   waitForCatchUp(sim, lagging, leader);
@@ -210,5 +228,9 @@ test('after a crash, the commit index is restored from a snapshot that is ahead 
   assert.equal(snapshotIndex, status(sim, leader).commitIndex);
   for (const id of sim.ids) await sim.crash(id);
   await sim.start(leader);
-  assert.equal(status(sim, leader).commitIndex, snapshotIndex, 'the commit index must come from the snapshot, because no peer is running');
+  assert.equal(
+    status(sim, leader).commitIndex,
+    snapshotIndex,
+    'the commit index must come from the snapshot, because no peer is running',
+  );
 });

@@ -1,12 +1,20 @@
 // Races between splits and moves. The simulator checks its invariants throughout each test.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { encodeGroupConf } from '../../ts/proto/group-conf.js';
 import { encodeControlMessages } from '../../ts/proto/control-messages.js';
+import { encodeGroupConf } from '../../ts/proto/group-conf.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { joinNode } from '../support/simulated/membership.js';
-import { base64, replicaOn, pauseApply, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import {
+  base64,
+  pauseApply,
+  replicaOn,
+  requestPlacement,
+  runForAsync,
+  runUntilAsync,
+  withGroup,
+} from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 /**
@@ -92,7 +100,12 @@ test('a node that is 30 chained splits behind catches up without waiting for hea
   const replicaCount = (id: number): number => sim.node(id).multiRaft?.groups.length ?? 0;
   assert.ok(replicaCount(late) < replicaCount(leader) - keys.length / 2);
   resumeApply();
-  await runUntilAsync(sim, () => replicaCount(late) === replicaCount(leader), 'the lagging node to create all shards', 1_000);
+  await runUntilAsync(
+    sim,
+    () => replicaCount(late) === replicaCount(leader),
+    'the lagging node to create all shards',
+    1_000,
+  );
 });
 
 test('a node that is still removing a parent shard does not create a replica of its child', async () => {
@@ -203,7 +216,11 @@ test('a write to a newly created child shard survives a power failure of all nod
   await using sim = await Simulation.start({ seed: 927 });
   const [leader] = await createTwoShards(sim);
   void requestPlacement(sim, leader, { type: 'split', key: base64('g') }).catch(() => undefined);
-  await runUntilAsync(sim, () => replicaOn(sim, leader, 4)?.raft.role === 'leader', 'the child shard to elect a leader');
+  await runUntilAsync(
+    sim,
+    () => replicaOn(sim, leader, 4)?.raft.role === 'leader',
+    'the child shard to elect a leader',
+  );
   const client = new FrameClient(sim);
   assert.equal(errorCodeOrKind(client.call(leader, withGroup(4, putFrame([{ key: 'h', value: 'kept' }])))), 'written');
   for (const id of sim.ids) await sim.crash(id);
@@ -233,7 +250,11 @@ test('a request to create a replica for part of a newly split shard does not rep
   await runForAsync(sim, 500);
   resumeNotifications();
   await runUntilAsync(sim, () => replicaOn(sim, late, 5) !== undefined, 'the replica of shard 5');
-  assert.equal(replicaOn(sim, late, 5)?.raft.id, late, 'the node must have the replica from the split, not a replacement');
+  assert.equal(
+    replicaOn(sim, late, 5)?.raft.id,
+    late,
+    'the node must have the replica from the split, not a replacement',
+  );
   await assertServed(sim, 5, 'k');
 });
 
@@ -242,7 +263,11 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const metaLeader = sim.waitForLeader();
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('t') });
   const leader = (): number | undefined => sim.ids.find((id) => replicaOn(sim, id, 3)?.raft.role === 'leader');
-  await runUntilAsync(sim, () => sim.ids.filter((id) => replicaOn(sim, id, 3) !== undefined).length === 3, 'three replicas');
+  await runUntilAsync(
+    sim,
+    () => sim.ids.filter((id) => replicaOn(sim, id, 3) !== undefined).length === 3,
+    'three replicas',
+  );
   await runUntilAsync(sim, () => leader() !== undefined, 'a leader');
   const before = leader() ?? 0;
   const { storage } = sim.node(before);
@@ -261,7 +286,11 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const hasRemovedOldLeader = (id: number): boolean => replicaOn(sim, id, 3)?.conf.members.has(before) === false;
   await runUntilAsync(sim, () => nodes.every(hasRemovedOldLeader), 'the new members to apply the change');
   await runForAsync(sim, 150);
-  assert.equal(replicaOn(sim, before, 3)?.raft.role, 'leader', 'the leader was removed before it transferred leadership');
+  assert.equal(
+    replicaOn(sim, before, 3)?.raft.role,
+    'leader',
+    'the leader was removed before it transferred leadership',
+  );
   storage.poll = poll;
   await runUntilAsync(sim, () => nodes.includes(leader() ?? 0), 'a new leader, without an election timeout', 100);
   await moved;
@@ -286,10 +315,16 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const { id: replica } = group.raft;
   const { confIndex: index } = group;
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
-  await runUntilAsync(sim, () => sim.node(formerMember).storage?.tombstones().length === 1, 'the replica to be removed');
+  await runUntilAsync(
+    sim,
+    () => sim.node(formerMember).storage?.tombstones().length === 1,
+    'the replica to be removed',
+  );
   await runForAsync(sim, 100);
   for (const isVoter of [true, false]) {
-    const [frame] = encodeControlMessages([{ type: 'summons', group: 2, replica, isVoter, index, confIndex, start: '' }]);
+    const [frame] = encodeControlMessages([
+      { type: 'summons', group: 2, replica, isVoter, index, confIndex, start: '' },
+    ]);
     assert.ok(frame !== undefined);
     const late = frame.subarray(PEER_PREFIX_BYTES);
     sim.node(formerMember).peerEvents?.onFrame(leader, PEER_FRAME.controlMessages, late, new Uint8Array(0));

@@ -5,7 +5,7 @@ import { encodeRegisterFrame, stampRequest } from '../../ts/proto/command-batch.
 import { FRAME, stampNeighbor } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
-import { base64, withGroup, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import { base64, requestPlacement, runUntilAsync, withGroup } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 test('after a split, both shards are served, and each rejects the keys of the other', async () => {
@@ -63,7 +63,12 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
   const readOptions = { stale: true, minRevision: 1_000, deadlineMs: 5_000 };
   const earlyRead = client.send(leader, readFrame(['x'], readOptions));
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
-  await runUntilAsync(sim, () => client.responses.has(earlyRead), 'the response to the read that started before the split', 200);
+  await runUntilAsync(
+    sim,
+    () => client.responses.has(earlyRead),
+    'the response to the read that started before the split',
+    200,
+  );
   assert.equal(errorCodeOrKind(client.responses.get(earlyRead) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
   const pageOptions = { linearizable: false, minRevision: 1_000, snapshot: SNAPSHOT.none, limit: 9, pageBytes: 1_000 };
   const range = { first: Buffer.from('n'), end: Buffer.from('p'), reverse: false, keysOnly: false };
@@ -72,7 +77,12 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     client.send(leader, readFrame(['a'], readOptions)),
     client.send(leader, withGroup(2, Buffer.from(encodeScanRequest({ ...pageOptions, ...range })))),
   ];
-  await runUntilAsync(sim, () => requestIds.every((id) => client.responses.has(id)), 'responses from shards that do not have the keys', 200);
+  await runUntilAsync(
+    sim,
+    () => requestIds.every((id) => client.responses.has(id)),
+    'responses from shards that do not have the keys',
+    200,
+  );
   for (const id of requestIds)
     assert.equal(errorCodeOrKind(client.responses.get(id) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
 });
@@ -84,7 +94,11 @@ test('a client with a route from before the first split gets a wrong-shard error
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
   const [id = 0, ...others] = sim.ids.filter((id) => id !== leader);
-  await runUntilAsync(sim, () => sim.node(id).multiRaft?.shardMap.find(1)?.system === true, 'a follower to learn of the split');
+  await runUntilAsync(
+    sim,
+    () => sim.node(id).multiRaft?.shardMap.find(1)?.system === true,
+    'a follower to learn of the split',
+  );
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
   await runUntilAsync(sim, () => sim.node(id).multiRaft?.group.raft.leader === 0, 'the meta group to lose its leader');
   const session = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
@@ -93,7 +107,12 @@ test('a client with a route from before the first split gets a wrong-shard error
     stampNeighbor(frame, 1);
     return client.send(id, frame);
   });
-  await runUntilAsync(sim, () => first.every((requestIds) => client.responses.has(requestIds)), 'immediate responses', 50);
+  await runUntilAsync(
+    sim,
+    () => first.every((requestIds) => client.responses.has(requestIds)),
+    'immediate responses',
+    50,
+  );
   for (const requestIds of first)
     assert.equal(errorCodeOrKind(client.responses.get(requestIds) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
 });

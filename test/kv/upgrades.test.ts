@@ -9,7 +9,7 @@ import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.j
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { changeMembership, joinNode } from '../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { checkAppendHistory, AppendClient } from './append-workload.js';
+import { AppendClient, checkAppendHistory } from './append-workload.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
@@ -32,7 +32,10 @@ test('the feature level rises when the last node is upgraded, and a node can be 
   await using sim = await Simulation.start({ seed: 601 });
   const adminClient = new FrameClient(sim);
   const write = (): void =>
-    assert.equal(errorCodeOrKind(adminClient.call(sim.waitForLeader(), putFrame([{ key: 'k', value: 'v' }]))), 'written');
+    assert.equal(
+      errorCodeOrKind(adminClient.call(sim.waitForLeader(), putFrame([{ key: 'k', value: 'v' }]))),
+      'written',
+    );
   for (const [id, build] of [
     [1, NEXT_BUILD],
     [2, NEXT_BUILD],
@@ -70,7 +73,10 @@ test('after the feature level rises, the old version is rejected at startup, whe
   const versionError = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), versionError);
   const joiningNode = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-  const response = adminClient.call(sim.waitForLeader(), membersFrame({ type: 'join', ...joiningNode, ...toBuildInfo(BUILD) }));
+  const response = adminClient.call(
+    sim.waitForLeader(),
+    membersFrame({ type: 'join', ...joiningNode, ...toBuildInfo(BUILD) }),
+  );
   assert.ok(response.kind === 'error');
   assert.match(`${response.error.code} ${response.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
@@ -149,7 +155,8 @@ for (let seed = 621; seed < 627; seed++) {
         for (const client of clients) client.step();
         for (const id of sim.ids) {
           const { multiRaft, build } = sim.node(id);
-          if (multiRaft !== null) assert.ok(multiRaft.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
+          if (multiRaft !== null)
+            assert.ok(multiRaft.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
         }
       }
     };

@@ -4,9 +4,9 @@ import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
 import { DISCARD_RESPONSE } from '../../ts/kv/requester.js';
-import { UNBOUNDED_END } from '../../ts/kv/watches/range-index.js';
-import { PrefixFilter } from '../../ts/kv/watches/prefix-filter.js';
-import { WatcherSet } from '../../ts/kv/watches/watchers.js';
+import { PrefixFilter } from '../../ts/kv/watch/prefix-filter.js';
+import { UNBOUNDED_END } from '../../ts/kv/watch/range-index.js';
+import { WatcherSet } from '../../ts/kv/watch/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
 import { fc } from '../support/fast-check.js';
@@ -28,7 +28,15 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
     .slice(from, to)
     .flatMap((key, i) => [CHANGE.put, 0, 1, ...Buffer.alloc(13), from + i, ...Buffer.alloc(7), key]);
   const builder = new Builder();
-  builder.finish(ChangePage.createChangePage(builder, BigInt(to), BigInt(CHANGES), 0, ChangePage.createChangesVector(builder, changes)));
+  builder.finish(
+    ChangePage.createChangePage(
+      builder,
+      BigInt(to),
+      BigInt(CHANGES),
+      0,
+      ChangePage.createChangesVector(builder, changes),
+    ),
+  );
   return Buffer.from(builder.asUint8Array());
 }
 
@@ -38,24 +46,29 @@ test('each watcher is woken at its first matching change, for any order of pages
   const watchesArbitrary = fc.array(fc.tuple(key, fc.option(key), positionArbitrary), { minLength: 30 });
   const historyArbitrary = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
   fc.assert(
-    fc.property(watchesArbitrary, historyArbitrary, fc.array(fc.tuple(positionArbitrary, positionArbitrary)), (watches, keys, pages) => {
-      const watchers = new WatcherSet();
-      for (const [i, [first, end, position]] of watches.entries()) {
-        const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
-        watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
-      }
-      const wokenAt = watches.map(() => -1);
-      for (const bounds of [...pages, [0, CHANGES]]) {
-        watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
-          wokenAt[pending.requestId] = position;
-        });
-      }
-      assert.deepEqual(
-        wokenAt,
-        watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
-      );
-      assert.equal(watchers.atPosition(CHANGES).length, wokenAt.filter((at) => at < 0).length);
-    }),
+    fc.property(
+      watchesArbitrary,
+      historyArbitrary,
+      fc.array(fc.tuple(positionArbitrary, positionArbitrary)),
+      (watches, keys, pages) => {
+        const watchers = new WatcherSet();
+        for (const [i, [first, end, position]] of watches.entries()) {
+          const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
+          watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
+        }
+        const wokenAt = watches.map(() => -1);
+        for (const bounds of [...pages, [0, CHANGES]]) {
+          watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
+            wokenAt[pending.requestId] = position;
+          });
+        }
+        assert.deepEqual(
+          wokenAt,
+          watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
+        );
+        assert.equal(watchers.atPosition(CHANGES).length, wokenAt.filter((at) => at < 0).length);
+      },
+    ),
   );
 });
 

@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import type { Replica } from '../../ts/host/replica.js';
-import { BufferPool, Slab } from '../../ts/host/log/staging.js';
 import type { KvContext } from '../../ts/kv/context.js';
-import { RequestBudget, PendingRequest } from '../../ts/kv/pending-request.js';
+import { PendingRequest, RequestBudget } from '../../ts/kv/pending-request.js';
 import { ResultDispatcher } from '../../ts/kv/result-dispatcher.js';
-import { LoadMeter } from '../../ts/kv/splitting/load-meter.js';
+import { LoadMeter } from '../../ts/kv/split/load-meter.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { WritePipeline } from '../../ts/kv/write-pipeline.js';
+import { BufferPool, Slab } from '../../ts/multiraft/log/staging.js';
+import type { Replica } from '../../ts/multiraft/replica.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
-import { errorCodeOrKind, decodeResponse } from '../support/simulated/frames.js';
+import { decodeResponse, errorCodeOrKind } from '../support/simulated/frames.js';
 
 /** Encodes results in the storage engine's format: one entry at (`index`, `term`) with one opaque batch. */
 function results(index: number, term: number, batch: Uint8Array): Buffer {
@@ -65,7 +65,13 @@ function setUp(): {
   };
   const propose = (index: number, term: number): void => {
     const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
-    writes.onProposed(index, term, { slab: new Slab(new BufferPool()), start: 0, end: 8, commands: 1, waiters: [waiter] });
+    writes.onProposed(index, term, {
+      slab: new Slab(new BufferPool()),
+      start: 0,
+      end: 8,
+      commands: 1,
+      waiters: [waiter],
+    });
   };
   const apply = (bytes: Buffer): void => {
     queue = [bytes];

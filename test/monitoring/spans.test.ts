@@ -140,7 +140,11 @@ test('a replicated state machine creates spans for propose and query, but not fo
     restore: async () => undefined,
   };
   const spans = recordSpans(t);
-  await using replica = await ReplicatedStateMachine.open({ dir: join(dir, 'engine'), stateMachine, timeoutMs: 60_000 });
+  await using replica = await ReplicatedStateMachine.open({
+    dir: join(dir, 'engine'),
+    stateMachine,
+    timeoutMs: 60_000,
+  });
   const [a, b] = await Promise.all([inNewTrace(() => replica.propose('a')), inNewTrace(() => replica.propose('b'))]);
   const c = await inNewTrace(() => replica.query(null));
   assert.deepEqual(

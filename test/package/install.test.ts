@@ -46,7 +46,8 @@ async function runTool(name: string, args: readonly string[], cwd: string): Prom
 }
 
 async function runNode(projectDir: string, file: string): Promise<string> {
-  return (await run(process.execPath, ['--no-warnings', file, join(projectDir, `${file}.data`)], { cwd: projectDir })).stdout;
+  return (await run(process.execPath, ['--no-warnings', file, join(projectDir, `${file}.data`)], { cwd: projectDir }))
+    .stdout;
 }
 
 describe('the installed release packages', () => {
@@ -90,7 +91,10 @@ describe('the installed release packages', () => {
   for (const format of ['esm', 'cjs'] as const) {
     test(`work when bundled as ${format}`, async () => {
       const entry = join(projectDir, `entry-${format}.mjs`);
-      await writeFile(entry, format === 'esm' ? ESM_PROGRAM : ESM_PROGRAM.replace(PROGRAM_BODY, `(async () => {${PROGRAM_BODY}})();`));
+      await writeFile(
+        entry,
+        format === 'esm' ? ESM_PROGRAM : ESM_PROGRAM.replace(PROGRAM_BODY, `(async () => {${PROGRAM_BODY}})();`),
+      );
       const file = format === 'esm' ? 'bundle.mjs' : 'bundle.cjs';
       const options = ['--bundle', '--platform=node', `--format=${format}`, `--outfile=${join(projectDir, file)}`];
       await runTool('esbuild', [entry, ...options, '--log-level=error'], projectDir);
@@ -112,7 +116,10 @@ describe('the installed release packages', () => {
   });
 
   test('include the OpenTelemetry instrumentation and the deployment files', async () => {
-    await writeFile(join(projectDir, 'spans.mjs'), `(await import('eraft/opentelemetry')).instrument();\n${ESM_PROGRAM}`);
+    await writeFile(
+      join(projectDir, 'spans.mjs'),
+      `(await import('eraft/opentelemetry')).instrument();\n${ESM_PROGRAM}`,
+    );
     assert.equal(await runNode(projectDir, 'spans.mjs'), EXPECTED_OUTPUT);
     assert.ok(existsSync(join(projectDir, 'node_modules/eraft/deploy/prometheus/alerts.yml')));
   });
@@ -125,7 +132,7 @@ describe('the installed release packages', () => {
 
   test('include the web console', async () => {
     const serve = `const { address } = await store.serve({ listen: '127.0.0.1:0' });
-      for (const path of ['/', '/page.js']) console.log((await fetch('http://' + address + path, { method: 'HEAD' })).status);`;
+      for (const path of ['/', '/console.js']) console.log((await fetch('http://' + address + path, { method: 'HEAD' })).status);`;
     await writeFile(join(projectDir, 'page.mjs'), ESM_PROGRAM.replace('await store.put', `${serve} await store.put`));
     assert.equal(await runNode(projectDir, 'page.mjs'), `200\n200\n${EXPECTED_OUTPUT}`);
   });

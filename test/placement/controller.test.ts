@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ShardMapCache } from '../../ts/cluster/shard-map-cache.js';
-import { PlacementController } from '../../ts/cluster/controller.js';
-import { initialConf } from '../../ts/proto/group-conf.js';
+import { PlacementController } from '../../ts/placement/controller.js';
+import { ShardMapCache } from '../../ts/placement/shard-map-cache.js';
 import type { ControlMessage, ShardDescriptor } from '../../ts/proto/control-messages.js';
+import { initialConf } from '../../ts/proto/group-conf.js';
 import { MemorySystemKeys } from './memory-system-keys.js';
 
 const MINUTE_MS = 60_000;
@@ -20,7 +20,14 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
   for (const [i, group] of groups.entries()) {
     const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
     const descriptor = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
-    shardMap.merge({ ...descriptor, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
+    shardMap.merge({
+      ...descriptor,
+      term: 1,
+      index: 1,
+      confIndex: 1,
+      hasSteppedDown: false,
+      system: false,
+    } satisfies ShardDescriptor);
   }
   const pins = Object.entries(targetNodes).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
   const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }));

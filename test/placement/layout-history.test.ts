@@ -1,7 +1,7 @@
 // The layout history keeps the last 1,000 layouts, and deletes the system keys that they do not need.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LayoutHistory } from '../../ts/cluster/layout-history.js';
+import { LayoutHistory } from '../../ts/placement/layout-history.js';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { MemorySystemKeys } from './memory-system-keys.js';
 

@@ -1,7 +1,7 @@
 // Generators of small random clusters for the placement planner, and a brute-force oracle for the optimal plan.
 
-import type { Plan } from '../../ts/cluster/plan.js';
-import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
+import type { Plan } from '../../ts/placement/plan.js';
+import type { PlanNode, PlanShard } from '../../ts/placement/plan-input.js';
 import { fc } from '../support/fast-check.js';
 
 export interface Layout {
@@ -55,7 +55,12 @@ export function layouts({ labels, faults, pins, nodesMax = 5, shardsMax = 5 }: L
         })),
         shards: shards.map((spec, i) => {
           const nodeIds = [...new Set(spec.nodeIndexes.map(idOf))];
-          return { group: i + 1, nodes: nodeIds, leader: nodeIds[spec.leader] ?? 0, pinned: spec.pinned?.map(idOf) ?? null };
+          return {
+            group: i + 1,
+            nodes: nodeIds,
+            leader: nodeIds[spec.leader] ?? 0,
+            pinned: spec.pinned?.map(idOf) ?? null,
+          };
         }),
         replicas,
       };
@@ -84,7 +89,10 @@ export function withLeaders({ nodes, shards, replicas }: Layout): Layout {
 }
 
 /** Pairs each shard of `before` with the same shard of `after`. */
-export function pairShards(before: Layout, after: Layout): { readonly oldShard: PlanShard; readonly newShard: PlanShard }[] {
+export function pairShards(
+  before: Layout,
+  after: Layout,
+): { readonly oldShard: PlanShard; readonly newShard: PlanShard }[] {
   return before.shards.flatMap((oldShard) =>
     after.shards.filter(({ group }) => group === oldShard.group).map((newShard) => ({ oldShard, newShard })),
   );
@@ -92,7 +100,9 @@ export function pairShards(before: Layout, after: Layout): { readonly oldShard: 
 
 /** Returns the id of the receiving node for each replica that must be copied. */
 export function copyTargets(before: Layout, after: Layout): number[] {
-  return pairShards(before, after).flatMap(({ oldShard, newShard }) => newShard.nodes.filter((id) => !oldShard.nodes.includes(id)));
+  return pairShards(before, after).flatMap(({ oldShard, newShard }) =>
+    newShard.nodes.filter((id) => !oldShard.nodes.includes(id)),
+  );
 }
 
 export function subsets<T>(items: readonly T[], size: number): T[][] {

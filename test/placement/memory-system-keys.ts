@@ -1,4 +1,4 @@
-import type { SystemKeys } from '../../ts/cluster/system-keys.js';
+import type { SystemKeys } from '../../ts/placement/system-keys.js';
 import type { SystemCommand } from '../../ts/proto/system-frames.js';
 
 /** An in-memory implementation of SystemKeys. */

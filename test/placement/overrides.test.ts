@@ -1,7 +1,7 @@
 // Placement overrides across a change of the placement controller.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PlacementOverrides } from '../../ts/cluster/overrides.js';
+import { PlacementOverrides } from '../../ts/placement/overrides.js';
 import { MemorySystemKeys } from './memory-system-keys.js';
 
 test('once a new controller has loaded the overrides, writes by the old controller are rejected', async () => {
@@ -16,7 +16,12 @@ test('once a new controller has loaded the overrides, writes by the old controll
   await newController.preferredLeaders.set(2, 3);
   await oldController.load();
   assert.deepEqual(
-    [oldController.pinnedNodes.get(2), oldController.preferredLeaders.get(2), oldController.replicationFactor, oldController.needsReload],
+    [
+      oldController.pinnedNodes.get(2),
+      oldController.preferredLeaders.get(2),
+      oldController.replicationFactor,
+      oldController.needsReload,
+    ],
     [[1, 2, 3], 3, undefined, false],
   );
 });

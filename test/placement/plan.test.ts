@@ -1,23 +1,23 @@
 // Compares the placement planner with a brute-force search on small clusters.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type Plan, planPlacement } from '../../ts/cluster/plan.js';
-import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
+import { type Plan, planPlacement } from '../../ts/placement/plan.js';
+import type { PlanNode, PlanShard } from '../../ts/placement/plan-input.js';
 import { fc } from '../support/fast-check.js';
 import {
-  type Choice,
   applyPlan,
-  pairShards,
+  type Choice,
   colocationPenalty,
   copyTargets,
-  withLeaders,
-  type LayoutFeatures,
-  type Layout,
-  layouts,
-  findOptimum,
   countFailureDomains,
-  sumOfSquares,
+  findOptimum,
+  type Layout,
+  type LayoutFeatures,
+  layouts,
+  pairShards,
   subsets,
+  sumOfSquares,
+  withLeaders,
 } from './layouts.js';
 
 const options = { numRuns: 2_000 };
@@ -57,7 +57,10 @@ function placementChoices(before: Layout, after: Layout): Choice[][] {
   return pairShards(before, after).map(({ oldShard, newShard }) => {
     const candidates = eligibleNodes(before, oldShard);
     const unhealthy = candidates.filter(({ id, isHealthy }) => !isHealthy && newShard.nodes.includes(id));
-    const sets = subsets(candidates.filter(isAvailable), newShard.nodes.length - unhealthy.length).map((healthy) => [...unhealthy, ...healthy]);
+    const sets = subsets(candidates.filter(isAvailable), newShard.nodes.length - unhealthy.length).map((healthy) => [
+      ...unhealthy,
+      ...healthy,
+    ]);
     const minimum = Math.min(...sets.map(colocationPenalty));
     const ids = sets.filter((set) => colocationPenalty(set) === minimum).map((set) => set.map(({ id }) => id));
     return ids.map((set) => ({ ids: set, cost: set.filter((id) => !oldShard.nodes.includes(id)).length }));
@@ -101,8 +104,14 @@ describe('replica placement', () => {
       for (const { oldShard, newShard } of pairShards(before, afterPlan(before))) {
         const assigned = eligibleNodes(before, oldShard).filter(({ id }) => newShard.nodes.includes(id));
         const sets = subsets(eligibleNodes(before, oldShard), assigned.length);
-        assert.equal(countFailureDomains(assigned).machines, Math.max(...sets.map((set) => countFailureDomains(set).machines)));
-        assert.equal(countFailureDomains(assigned).zones, Math.max(...sets.map((set) => countFailureDomains(set).zones)));
+        assert.equal(
+          countFailureDomains(assigned).machines,
+          Math.max(...sets.map((set) => countFailureDomains(set).machines)),
+        );
+        assert.equal(
+          countFailureDomains(assigned).zones,
+          Math.max(...sets.map((set) => countFailureDomains(set).zones)),
+        );
         assert.equal(colocationPenalty(assigned), Math.min(...sets.map(colocationPenalty)));
       }
     });
@@ -112,7 +121,10 @@ describe('replica placement', () => {
     forAllLayouts({ labels: true, faults: true }, (before) => {
       if (availableIds(before).length === 0) return;
       const after = afterPlan(before);
-      assert.equal(sumOfSquares(replicaCounts(after)), findOptimum(availableIds(before), placementChoices(before, after)).sumOfSquares);
+      assert.equal(
+        sumOfSquares(replicaCounts(after)),
+        findOptimum(availableIds(before), placementChoices(before, after)).sumOfSquares,
+      );
     });
   });
 
@@ -133,7 +145,9 @@ describe('replica placement', () => {
         assert.ok(possible.every((id) => newShard.nodes.includes(id)));
         const isFullyPinned = possible.length > 0 && possible.length === oldShard.pinned.length;
         const eligibleCount = eligibleNodes(before, oldShard).length;
-        const size = isFullyPinned ? possible.length : Math.min(eligibleCount, Math.max(before.replicas, possible.length));
+        const size = isFullyPinned
+          ? possible.length
+          : Math.min(eligibleCount, Math.max(before.replicas, possible.length));
         assert.equal(newShard.nodes.length, eligibleCount === 0 ? oldShard.nodes.length : size);
       }
     });
@@ -188,14 +202,19 @@ describe('minimal movement', () => {
       const before = converged(layout);
       if (before.nodes.length < before.replicas) return; // With too few nodes, the new node would receive every shard.
       const id = before.nodes.length + 1;
-      const joined = { ...before, nodes: [...before.nodes, { id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }] };
+      const joined = {
+        ...before,
+        nodes: [...before.nodes, { id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }],
+      };
       const after = afterPlan(joined);
       assert.ok(copyTargets(joined, after).every((to) => to === id));
       assert.ok(spread(replicaCounts(after)) <= 1);
       const { leaders } = plan(joined);
       for (const { oldShard, newShard } of pairShards(joined, after)) {
         if (!leaders.has(oldShard.group) || !newShard.nodes.includes(oldShard.leader)) continue;
-        const kept = after.shards.map((shard) => (shard === newShard ? { ...newShard, leader: oldShard.leader } : shard));
+        const kept = after.shards.map((shard) =>
+          shard === newShard ? { ...newShard, leader: oldShard.leader } : shard,
+        );
         const lessEven = sumOfSquares(leaderCounts({ ...after, shards: kept })) > sumOfSquares(leaderCounts(after));
         assert.ok(lessEven, 'a leader that keeps its replica changes only if that improves the leader balance');
       }
@@ -205,15 +224,27 @@ describe('minimal movement', () => {
   test('when a node leaves, the plan uses the fewest possible copies', () => {
     forAllLayouts({ nodesMax: 6, shardsMax: 6 }, (layout) => {
       const before = converged(layout);
-      const withLeavingNode = { ...before, nodes: before.nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 })) };
+      const withLeavingNode = {
+        ...before,
+        nodes: before.nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 })),
+      };
       if (availableIds(withLeavingNode).length === 0) return;
       const after = afterPlan(withLeavingNode);
-      assert.equal(copyTargets(withLeavingNode, after).length, findOptimum(availableIds(withLeavingNode), placementChoices(withLeavingNode, after)).moves);
+      assert.equal(
+        copyTargets(withLeavingNode, after).length,
+        findOptimum(availableIds(withLeavingNode), placementChoices(withLeavingNode, after)).moves,
+      );
     });
   });
 
   test('with nine nodes in three zones, a leave or join rebalances only its zone, and a zone outage moves nothing', () => {
-    const node = (id: number): PlanNode => ({ id, machine: '', zone: `z${id % 3}`, remainsInCluster: true, isHealthy: true });
+    const node = (id: number): PlanNode => ({
+      id,
+      machine: '',
+      zone: `z${id % 3}`,
+      remainsInCluster: true,
+      isHealthy: true,
+    });
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
     const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
     const start = converged({ nodes, shards, replicas: 3 });
@@ -221,12 +252,20 @@ describe('minimal movement', () => {
 
     const withLeavingNode = { ...start, nodes: nodes.map((entry) => ({ ...entry, remainsInCluster: entry.id !== 9 })) };
     const afterLeave = converged(withLeavingNode);
-    assert.deepEqual(replicaCounts(afterLeave), [120, 120, 180, 120, 120, 180, 120, 120], 'the two remaining nodes of the zone take over the replicas');
+    assert.deepEqual(
+      replicaCounts(afterLeave),
+      [120, 120, 180, 120, 120, 180, 120, 120],
+      'the two remaining nodes of the zone take over the replicas',
+    );
     assert.equal(copyTargets(withLeavingNode, afterLeave).length, 120);
 
     const joined = { ...start, nodes: [...nodes, node(10)] };
     const afterJoin = converged(joined);
-    assert.deepEqual(replicaCounts(afterJoin), [90, 120, 120, 90, 120, 120, 90, 120, 120, 90], 'the new node takes replicas only from its zone');
+    assert.deepEqual(
+      replicaCounts(afterJoin),
+      [90, 120, 120, 90, 120, 120, 90, 120, 120, 90],
+      'the new node takes replicas only from its zone',
+    );
     assert.deepEqual(copyTargets(joined, afterJoin), Array(90).fill(10));
     assert.equal(spread(leaderCounts(afterJoin)), 0);
 
@@ -274,7 +313,9 @@ describe('planPlacement', () => {
         const { oldShard, newShard } = shards.get(group) ?? assert.fail();
         const kept = before.nodes.filter(({ id, remainsInCluster }) => remainsInCluster && oldShard.nodes.includes(id));
         if (kept.length < Math.max(oldShard.nodes.length, newShard.nodes.length)) return kept.length;
-        return colocationPenalty(kept) > colocationPenalty(before.nodes.filter(({ id }) => newShard.nodes.includes(id))) ? 10 : 20;
+        return colocationPenalty(kept) > colocationPenalty(before.nodes.filter(({ id }) => newShard.nodes.includes(id)))
+          ? 10
+          : 20;
       });
       assert.deepEqual(
         priorities,
@@ -290,7 +331,13 @@ describe('planPlacement', () => {
     );
     const ids = fc.array(number, { maxLength: 6 });
     const label = fc.constantFrom('', 'a', 'b');
-    const node = fc.record({ id: number, machine: label, zone: label, remainsInCluster: fc.boolean(), isHealthy: fc.boolean() });
+    const node = fc.record({
+      id: number,
+      machine: label,
+      zone: label,
+      remainsInCluster: fc.boolean(),
+      isHealthy: fc.boolean(),
+    });
     const shard = fc.record({ group: number, nodes: ids, leader: number, pinned: fc.option(ids) });
     fc.assert(
       fc.property(fc.array(node), fc.array(shard), number, (nodes, shards, replicas) => {

@@ -1,7 +1,7 @@
 // ShardMapCache: merging shard descriptors that arrive in any order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ShardMapCache } from '../../ts/cluster/shard-map-cache.js';
+import { ShardMapCache } from '../../ts/placement/shard-map-cache.js';
 import type { ShardDescriptor } from '../../ts/proto/control-messages.js';
 import { fc } from '../support/fast-check.js';
 

@@ -65,7 +65,19 @@ test('an error with any code keeps its code, message, outcome and details when e
 test('an error with an unknown code keeps its outcome', () => {
   const body = (outcome: number): Uint8Array => {
     const builder = new Builder(64);
-    builder.finish(ErrorReply.createErrorReply(builder, 999, outcome, builder.createString('new'), 0, builder.createString(''), 0n, 0n, 0));
+    builder.finish(
+      ErrorReply.createErrorReply(
+        builder,
+        999,
+        outcome,
+        builder.createString('new'),
+        0,
+        builder.createString(''),
+        0n,
+        0n,
+        0,
+      ),
+    );
     return builder.asUint8Array();
   };
   assert.equal(decodeError(body(1)).outcome, 'not-applied');

@@ -4,21 +4,21 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
 import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
   type DecodedCommand,
   decodeBatchSummary,
   decodeCommands,
-  allocateWriteFrame,
   encodeRegisterFrame,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../ts/proto/command-batch.js';
-import { frameBody, encodeFrame, readNeighbor, readFrameHeader, stampNeighbor } from '../../ts/proto/frame.js';
+import { encodeFrame, frameBody, readFrameHeader, readNeighbor, stampNeighbor } from '../../ts/proto/frame.js';
 import { CommandBatch } from '../../ts/proto/generated/command/command-batch.js';
 import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
-import { decodeReadSummary, decodeReadKeys, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
+import { decodeReadKeys, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
@@ -106,7 +106,15 @@ test('a command batch from the hand-written encoder is read correctly by the gen
         for (const [i, cmd] of commands.entries()) {
           const header = batch.commands(i);
           assert.deepEqual(
-            [header?.kind(), header?.flags(), header?.parts(), header?.keyLength(), header?.valueLength(), header?.reserved(), header?.number()],
+            [
+              header?.kind(),
+              header?.flags(),
+              header?.parts(),
+              header?.keyLength(),
+              header?.valueLength(),
+              header?.reserved(),
+              header?.number(),
+            ],
             [cmd.kind, cmd.flags, cmd.parts, cmd.key.length, cmd.value.length, 0, BigInt(cmd.number)],
           );
         }
@@ -255,7 +263,11 @@ test('an inconsistent result batch is rejected before any result is read', () =>
     { count: 2, results: [{ status: 1, count: 1 }, {}] },
   ];
   for (const response of invalid)
-    assert.throws(() => new ResultReader(buildResultBatch(response)), { code: 'ERAFT_BAD_REQUEST' }, JSON.stringify(response));
+    assert.throws(
+      () => new ResultReader(buildResultBatch(response)),
+      { code: 'ERAFT_BAD_REQUEST' },
+      JSON.stringify(response),
+    );
 });
 
 test('read results and scan pages return their entries in order, and inconsistent ones are rejected', () => {
@@ -300,7 +312,8 @@ test('read results and scan pages return their entries in order, and inconsisten
     [{ present: true, valueLength: 2 }],
     [{ present: true, key: Buffer.from('k'), value: Buffer.from('v') }],
   ];
-  for (const list of invalidEntries) assert.throws(() => decodeReadResult(buildReadResult(1, list)), { code: 'ERAFT_BAD_REQUEST' });
+  for (const list of invalidEntries)
+    assert.throws(() => decodeReadResult(buildReadResult(1, list)), { code: 'ERAFT_BAD_REQUEST' });
   assert.throws(() => decodeScanPage(buildScanPage({ revision: 1, more: true, snapshot: 0, entries: [] })), {
     code: 'ERAFT_BAD_REQUEST',
   });

@@ -11,11 +11,11 @@ import {
   decodeRaftFrame,
   encodeForward,
   encodeRaftFrame,
-  stampPeerFrameSequence,
   type OutgoingMessage,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
   readPeerPrefix,
+  stampPeerFrameSequence,
 } from '../../ts/proto/peer-frames.js';
 import {
   decodePeerHello,

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { TestCluster, type ClusterOptions, ENTRY_BYTES } from './harness.js';
+import { type ClusterOptions, ENTRY_BYTES, TestCluster } from './harness.js';
 
 const BYTES_PER_TICK = 5 * ENTRY_BYTES;
 const CAUGHT_UP_LAG_BYTES = 4 * ENTRY_BYTES;

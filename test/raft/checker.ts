@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { HardState, ReplicaId } from '../../ts/raft/index.js';
-import type { TestCluster, ReplicaEvent, TestReplica, TestEntry, WireMessage } from './harness.js';
+import type { ReplicaEvent, TestCluster, TestEntry, TestReplica, WireMessage } from './harness.js';
 
 /**
  * Observes a test cluster and throws as soon as a safety property is violated: one from figure 3 of the Raft paper, or
@@ -62,7 +62,12 @@ export class SafetyChecker {
       const prevTerm = this.#termAt(replica.records, r.index - 1) ?? replica.disk.compacted.term;
       const firstSeen = this.#entries.get(`${r.term}/${r.index}`);
       if (firstSeen === undefined) this.#entries.set(`${r.term}/${r.index}`, { prevTerm, text: r.text });
-      else assert.deepEqual({ prevTerm, text: r.text }, firstSeen, `LogMatching: entry ${r.term}/${r.index} differs on replica ${replica.id}`);
+      else
+        assert.deepEqual(
+          { prevTerm, text: r.text },
+          firstSeen,
+          `LogMatching: entry ${r.term}/${r.index} differs on replica ${replica.id}`,
+        );
     }
   }
 
@@ -79,7 +84,11 @@ export class SafetyChecker {
     for (const r of this.#committed) {
       if (r.index <= replica.disk.compacted.index || r.term >= term) continue;
       const storedTerm = this.#termAt(replica.records, r.index);
-      assert.equal(storedTerm, r.term, `LeaderCompleteness: leader ${replica.id} of term ${term} lacks ${r.term}/${r.index}`);
+      assert.equal(
+        storedTerm,
+        r.term,
+        `LeaderCompleteness: leader ${replica.id} of term ${term} lacks ${r.term}/${r.index}`,
+      );
     }
   }
 
@@ -87,7 +96,8 @@ export class SafetyChecker {
   #checkCommit(replica: TestReplica): void {
     const { commit } = replica.raft;
     const last = this.#lastCommits.get(replica.id);
-    if (last?.raft === replica.raft) assert.ok(commit >= last.commit, `the commit index of replica ${replica.id} decreased to ${commit}`);
+    if (last?.raft === replica.raft)
+      assert.ok(commit >= last.commit, `the commit index of replica ${replica.id} decreased to ${commit}`);
     const from = last?.raft === replica.raft ? last.commit : replica.disk.compacted.index;
     this.#lastCommits.set(replica.id, { raft: replica.raft, commit });
     for (let index = from + 1; index <= commit; index++) {
@@ -95,7 +105,12 @@ export class SafetyChecker {
       if (record === undefined) continue; // Already compacted. It was checked when it was committed.
       const committedEntry = this.#committed[index - 1];
       if (committedEntry === undefined) this.#checkNewlyCommitted(replica, record);
-      else assert.equal(record.term, committedEntry.term, `CommittedImmutable: committed entry ${index} differs on replica ${replica.id}`);
+      else
+        assert.equal(
+          record.term,
+          committedEntry.term,
+          `CommittedImmutable: committed entry ${index} differs on replica ${replica.id}`,
+        );
     }
   }
 
@@ -121,11 +136,22 @@ export class SafetyChecker {
     const { applied, disk } = replica;
     const { index, term: compactedTerm } = disk.compacted;
     if (index > 0)
-      assert.equal(compactedTerm, this.#committed[index - 1]?.term, `replica ${replica.id} compacted up to ${compactedTerm}/${index}, which is not a committed entry`);
-    assert.ok(replica.raft.firstIndex - 1 <= applied && applied <= replica.raft.commit, `the applied index of replica ${replica.id} is not between its compacted and commit indexes`);
+      assert.equal(
+        compactedTerm,
+        this.#committed[index - 1]?.term,
+        `replica ${replica.id} compacted up to ${compactedTerm}/${index}, which is not a committed entry`,
+      );
+    assert.ok(
+      replica.raft.firstIndex - 1 <= applied && applied <= replica.raft.commit,
+      `the applied index of replica ${replica.id} is not between its compacted and commit indexes`,
+    );
     if (applied <= index) return;
     const term = this.#termAt(disk.records, applied);
-    assert.equal(term, this.#committed[applied - 1]?.term, `safety rule 4: replica ${replica.id} applied entry ${applied}, which is not on its disk`);
+    assert.equal(
+      term,
+      this.#committed[applied - 1]?.term,
+      `safety rule 4: replica ${replica.id} applied entry ${applied}, which is not on its disk`,
+    );
   }
 
   /** Checks that a replica casts at most one durable vote per term, even across crashes. */
@@ -143,7 +169,10 @@ export class SafetyChecker {
     const { hardState } = replica.disk;
     const description = `${m.type} from ${m.from} to ${m.to} in term ${m.term}`;
     if (m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted)) return;
-    assert.ok(hardState.term >= m.term, `safety rule 1: ${description} was sent while the durable term is ${hardState.term}`);
+    assert.ok(
+      hardState.term >= m.term,
+      `safety rule 1: ${description} was sent while the durable term is ${hardState.term}`,
+    );
     const expectedVote = m.type === 'voteReply' ? m.to : m.from;
     const impliesVote =
       m.type === 'vote' || m.type === 'append' || m.type === 'heartbeat' || (m.type === 'voteReply' && m.granted);
@@ -155,7 +184,10 @@ export class SafetyChecker {
   #checkAck(replica: TestReplica, m: WireMessage & { index: number }, description: string): void {
     if (m.index <= replica.disk.compacted.index) return;
     const storedTerm = this.#termAt(replica.disk.records, m.index);
-    assert.ok(storedTerm !== undefined, `safety rule 2: ${description} acknowledges index ${m.index}, which is not durable`);
+    assert.ok(
+      storedTerm !== undefined,
+      `safety rule 2: ${description} acknowledges index ${m.index}, which is not durable`,
+    );
     const leader = this.#cluster.replica(m.to);
     if (!leader.alive || leader.raft.role !== 'leader' || leader.raft.term !== m.term) return;
     assert.equal(
@@ -178,7 +210,10 @@ export class SafetyChecker {
 
   #checkRead(context: number, index: number): void {
     const committedAtRequest = this.#committedAtRead.get(context) ?? 0;
-    assert.ok(index >= committedAtRequest, `stale read ${context}: its index is ${index}, but ${committedAtRequest} was committed before the request`);
+    assert.ok(
+      index >= committedAtRequest,
+      `stale read ${context}: its index is ${index}, but ${committedAtRequest} was committed before the request`,
+    );
     this.checkedReads += 1;
   }
 

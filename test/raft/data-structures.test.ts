@@ -63,11 +63,17 @@ describe('log', () => {
     },
     {
       weight: 1,
-      arbitrary: fc.record({ action: fc.constant('truncate' as const), fraction: fc.double({ min: 0, max: 1, noNaN: true }) }),
+      arbitrary: fc.record({
+        action: fc.constant('truncate' as const),
+        fraction: fc.double({ min: 0, max: 1, noNaN: true }),
+      }),
     },
     {
       weight: 1,
-      arbitrary: fc.record({ action: fc.constant('compact' as const), fraction: fc.double({ min: 0, max: 1, noNaN: true }) }),
+      arbitrary: fc.record({
+        action: fc.constant('compact' as const),
+        fraction: fc.double({ min: 0, max: 1, noNaN: true }),
+      }),
     },
   );
 
@@ -202,7 +208,10 @@ describe('progress', () => {
     progress.onAppendSent(12, 300);
     progress.acknowledge(9);
     progress.onAppendAccepted();
-    assert.deepEqual([progress.state, progress.next, progress.inflights.count, progress.inflights.bytes], ['replicate', 13, 1, 300]);
+    assert.deepEqual(
+      [progress.state, progress.next, progress.inflights.count, progress.inflights.bytes],
+      ['replicate', 13, 1, 300],
+    );
   });
 
   test('if the match index does not advance between two heartbeats, the leader sends another append', () => {

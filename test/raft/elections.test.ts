@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { TestCluster, diskWith } from './harness.js';
+import { diskWith, TestCluster } from './harness.js';
 
 const roles = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.role);
 const terms = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.term);

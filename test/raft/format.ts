@@ -1,6 +1,6 @@
 // Formats entries, messages and replica state for the output of transcripts.
 import type { ProgressStatus } from '../../ts/raft/index.js';
-import { type TestCluster, formatConf, type TestReplica, type TestEntry, type WireMessage } from './harness.js';
+import { formatConf, type TestCluster, type TestEntry, type TestReplica, type WireMessage } from './harness.js';
 
 /** Formats an entry as term, index and content, such as `2/5 "x"`. */
 export function formatEntry(record: TestEntry): string {
@@ -52,8 +52,13 @@ export function formatState(replica: TestReplica): string {
 
 export function formatProgress(progress: ProgressStatus): string {
   const snapshot = progress.snapshotIndex === 0 ? '' : ` snapshot=${progress.snapshotIndex}`;
-  const flags = [snapshot, progress.active ? '' : ' inactive', progress.beyondRetention ? ' beyond-retention' : ''].join('');
-  const inflight = progress.inflightMessages > 0 ? ` inflight=${progress.inflightMessages} (${progress.inflightBytes} B)` : '';
+  const flags = [
+    snapshot,
+    progress.active ? '' : ' inactive',
+    progress.beyondRetention ? ' beyond-retention' : '',
+  ].join('');
+  const inflight =
+    progress.inflightMessages > 0 ? ` inflight=${progress.inflightMessages} (${progress.inflightBytes} B)` : '';
   return `${progress.id}: ${progress.state} match=${progress.match} next=${progress.next}${inflight}${flags}`;
 }
 

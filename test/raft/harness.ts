@@ -6,7 +6,15 @@
 
 import assert from 'node:assert/strict';
 import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPosition } from '../../ts/raft/index.js';
-import { DEFAULT_CONFIG, type Disk, diskWith, type ReplicaEvent, confWithVoters, TestReplica, type WireMessage } from './test-replica.js';
+import {
+  confWithVoters,
+  DEFAULT_CONFIG,
+  type Disk,
+  diskWith,
+  type ReplicaEvent,
+  TestReplica,
+  type WireMessage,
+} from './test-replica.js';
 
 export * from './test-replica.js';
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type Append, InvariantError, type Message, RaftNode } from '../../ts/raft/index.js';
-import { DEFAULT_CONFIG, diskWith, confWithVoters, initialStateOf, type WireMessage } from './harness.js';
+import { confWithVoters, DEFAULT_CONFIG, diskWith, initialStateOf, type WireMessage } from './harness.js';
 
 describe('invariant violations', () => {
   const append = (overrides: Partial<Append>): Message => ({
@@ -33,7 +33,15 @@ describe('invariant violations', () => {
   });
 
   test('a message addressed to another replica throws', () => {
-    const misaddressed: WireMessage = { type: 'vote', from: 2, to: 3, term: 1, index: 0, logTerm: 0, isTransfer: false };
+    const misaddressed: WireMessage = {
+      type: 'vote',
+      from: 2,
+      to: 3,
+      term: 1,
+      index: 0,
+      logTerm: 0,
+      isTransfer: false,
+    };
     assert.throws(() => newRaft().step(misaddressed), InvariantError);
   });
 
@@ -47,7 +55,12 @@ describe('invariant violations', () => {
 
   test('the constructor throws if the configuration has no voters, a duplicate id or id 0', () => {
     const disk = diskWith([], { term: 0, vote: 0, commit: 0 });
-    for (const conf of [confWithVoters(), confWithVoters(1, 1), confWithVoters(0), { ...confWithVoters(1, 2), learners: [2] }]) {
+    for (const conf of [
+      confWithVoters(),
+      confWithVoters(1, 1),
+      confWithVoters(0),
+      { ...confWithVoters(1, 2), learners: [2] },
+    ]) {
       assert.throws(() => new RaftNode({ ...DEFAULT_CONFIG, id: 1 }, initialStateOf(disk, conf)), InvariantError);
     }
   });

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Health } from '../../ts/raft/index.js';
-import { TestCluster, DEFAULT_CONFIG } from './harness.js';
+import { DEFAULT_CONFIG, TestCluster } from './harness.js';
 
 const ELECTION_TICKS = DEFAULT_CONFIG.electionTicks;
 
@@ -109,7 +109,10 @@ describe('leadership transfer', () => {
       if (cluster.raft(1).transferee !== 0) transferTicks += 1;
     }
     assert.equal(cluster.raft(1).role, 'leader');
-    assert.ok(transferTicks > 0 && transferTicks < 10 * ELECTION_TICKS, `transfers were in progress for ${transferTicks / ELECTION_TICKS} of 100 election timeouts`);
+    assert.ok(
+      transferTicks > 0 && transferTicks < 10 * ELECTION_TICKS,
+      `transfers were in progress for ${transferTicks / ELECTION_TICKS} of 100 election timeouts`,
+    );
     assert.equal(cluster.raft(1).transferLeadership(), true);
   });
 

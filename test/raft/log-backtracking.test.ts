@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { TestCluster, diskWith } from './harness.js';
+import { diskWith, TestCluster } from './harness.js';
 
 /** Returns every valid log up to the given length and term, as a non-decreasing list of terms. */
 function allLogs(maxLength: number, maxTerm: number): number[][] {
@@ -24,7 +24,11 @@ function couldCoexist(a: readonly number[], b: readonly number[]): boolean {
 function countRejections(leaderLog: readonly number[], followerLog: readonly number[]): number {
   const term = Math.max(...leaderLog, ...followerLog, 1);
   const hardState = { term, vote: 0, commit: 0 };
-  const disks = { 1: diskWith(leaderLog, hardState), 2: diskWith(followerLog, hardState), 3: diskWith(leaderLog, hardState) };
+  const disks = {
+    1: diskWith(leaderLog, hardState),
+    2: diskWith(followerLog, hardState),
+    3: diskWith(leaderLog, hardState),
+  };
   const cluster = new TestCluster({ voters: [1, 2, 3], disks, preVote: false });
   cluster.partition(1, 2);
   cluster.elect(1);
@@ -59,7 +63,10 @@ describe('fast log backtracking', () => {
         const conflicting = firstConflict < 0 ? [] : followerLog.slice(firstConflict);
         const maxRejections = new Set(conflicting).size + 1;
         const rejections = countRejections(leaderLog, followerLog);
-        assert.ok(rejections <= maxRejections, `leader [${leaderLog}], follower [${followerLog}]: ${rejections} rejections, expected at most ${maxRejections}`);
+        assert.ok(
+          rejections <= maxRejections,
+          `leader [${leaderLog}], follower [${followerLog}]: ${rejections} rejections, expected at most ${maxRejections}`,
+        );
       }
     }
     assert.ok(pairs > 1_000, `${pairs}`);

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Append, Message } from '../../ts/raft/index.js';
-import { TestCluster, type ClusterOptions, type Disk, diskWith, type WireMessage } from './harness.js';
+import { type ClusterOptions, type Disk, diskWith, TestCluster, type WireMessage } from './harness.js';
 
 const BASIC_RAFT = { preVote: false, checkQuorum: false };
 
@@ -63,7 +63,9 @@ describe('§5.1 basics', () => {
     const { term, lastIndex } = cluster.raft(1);
     cluster.replica(1).propose('x');
     const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 };
-    cluster.replica(1).step({ type: 'appendReply', health: 'well', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+    cluster
+      .replica(1)
+      .step({ type: 'appendReply', health: 'well', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
     assert.equal(cluster.raft(1).commit, lastIndex);
   });
 });
@@ -150,9 +152,13 @@ describe('§5.2 leader election', () => {
       [3, 2, false],
     ] as const) {
       const cluster = threeReplicas({ disks: { 1: diskWith([], { term: 1, vote, commit: 0 }) } });
-      cluster.replica(1).step({ type: 'vote', from: candidate, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
+      cluster
+        .replica(1)
+        .step({ type: 'vote', from: candidate, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
       cluster.turn(1);
-      assert.deepEqual(cluster.takeMessages(1, candidate), [{ type: 'voteReply', from: 1, to: candidate, term: 1, granted }]);
+      assert.deepEqual(cluster.takeMessages(1, candidate), [
+        { type: 'voteReply', from: 1, to: candidate, term: 1, granted },
+      ]);
     }
   });
 
@@ -267,7 +273,13 @@ describe('§5.3 log replication', () => {
       const records = terms.map((term, i) => ({ index: index + 1 + i, term, bytes: 100, text: '' }));
       cluster
         .replica(1)
-        .step({ ...(emptyAppend(2, 1, 4) as Append), index, logTerm, last: index + terms.length, records } as WireMessage);
+        .step({
+          ...(emptyAppend(2, 1, 4) as Append),
+          index,
+          logTerm,
+          last: index + terms.length,
+          records,
+        } as WireMessage);
       cluster.turn(1);
       assert.deepEqual(
         cluster.replica(1).disk.records.map((r) => r.term),

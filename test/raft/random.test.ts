@@ -141,7 +141,9 @@ class RandomRun {
     for (const replica of this.cluster.replicas.values()) {
       if (!replica.alive || replica.raft.installing) continue;
       const maxIndex = Math.min(replica.applied, replica.disk.records.at(-1)?.index ?? 0);
-      const index = ignoreLimit ? maxIndex - Math.floor(this.#random() * 2) : Math.min(maxIndex, replica.raft.compactionLimit);
+      const index = ignoreLimit
+        ? maxIndex - Math.floor(this.#random() * 2)
+        : Math.min(maxIndex, replica.raft.compactionLimit);
       if (index > replica.disk.compacted.index) replica.compact(index);
     }
   }

@@ -92,7 +92,9 @@ describe('ReadIndex (thesis §6.4)', () => {
     cluster.raft(1).readIndex(8);
     cluster.turn(1);
     const newRequest = cluster.takeMessages(1, 2).find((m) => 'round' in m);
-    assert.ok(oldRequest && 'round' in oldRequest && newRequest && 'round' in newRequest && newRequest.round > oldRequest.round);
+    assert.ok(
+      oldRequest && 'round' in oldRequest && newRequest && 'round' in newRequest && newRequest.round > oldRequest.round,
+    );
   });
 
   test('a follower rejects reads, and a leader that steps down aborts its pending reads', () => {

@@ -193,7 +193,12 @@ describe('replication', () => {
   });
 
   test('an entry larger than the append limit and the in-flight limit is still replicated', () => {
-    const cluster = new TestCluster({ voters: [1, 2], appendBytesMax: 100, inflightBytesMax: 50, inflightMessagesMax: 1 });
+    const cluster = new TestCluster({
+      voters: [1, 2],
+      appendBytesMax: 100,
+      inflightBytesMax: 50,
+      inflightMessagesMax: 1,
+    });
     cluster.elect(1);
     for (let i = 0; i < 5; i++) cluster.replica(1).propose(`${i}`, 1_000);
     cluster.stabilize();

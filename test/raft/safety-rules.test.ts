@@ -3,17 +3,32 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type AppendReply, InvariantError, RaftNode } from '../../ts/raft/index.js';
-import { TestCluster, DEFAULT_CONFIG, diskWith, initialStateOf } from './harness.js';
+import { DEFAULT_CONFIG, diskWith, initialStateOf, TestCluster } from './harness.js';
 import { confWithVoters } from './test-replica.js';
 
 const slowDiskCluster = (voters: number[]) => new TestCluster({ voters, slowDisks: true, preVote: false });
 
 /** Returns an append from `from` to replica 1, with one entry for each element of `terms`. */
-function append(fields: { from: number; term: number; index: number; logTerm: number; terms: number[]; commit?: number }) {
+function append(fields: {
+  from: number;
+  term: number;
+  index: number;
+  logTerm: number;
+  terms: number[];
+  commit?: number;
+}) {
   const records = fields.terms.map((term, i) => ({ index: fields.index + 1 + i, term, bytes: 100, text: '' }));
   const { from, term, index, logTerm, commit = 0 } = fields;
   const envelope = { from, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
-  return { type: 'append', ...envelope, index, logTerm, entries: [], records, last: index + fields.terms.length } as const;
+  return {
+    type: 'append',
+    ...envelope,
+    index,
+    logTerm,
+    entries: [],
+    records,
+    last: index + fields.terms.length,
+  } as const;
 }
 
 const acks = (cluster: TestCluster, to: number) =>
@@ -243,7 +258,10 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
     cluster.stabilize();
     cluster.tick(1);
     cluster.stabilize();
-    assert.deepEqual([cluster.raft(1).commit, cluster.raft(1).compactionLimit, cluster.raft(2).compactionLimit], [2, 1, 1]);
+    assert.deepEqual(
+      [cluster.raft(1).commit, cluster.raft(1).compactionLimit, cluster.raft(2).compactionLimit],
+      [2, 1, 1],
+    );
     cluster.heal();
     cluster.raft(1).onUnreachable(3);
     cluster.stabilize();
@@ -333,7 +351,10 @@ describe("safety rule 8: a process pause is not evidence of a peer's failure", (
 
 test('a new leader commits up to its persisted committed configuration entry, and no further', () => {
   const initial = initialStateOf(diskWith([1, 1, 1, 1], { term: 1, vote: 0, commit: 2 }));
-  const raft = new RaftNode({ ...DEFAULT_CONFIG, id: 1, preVote: false }, { ...initial, confs: [[3, confWithVoters(1, 2, 3)]] });
+  const raft = new RaftNode(
+    { ...DEFAULT_CONFIG, id: 1, preVote: false },
+    { ...initial, confs: [[3, confWithVoters(1, 2, 3)]] },
+  );
   raft.campaign();
   const { persist } = raft.ready();
   assert.ok(persist !== null);

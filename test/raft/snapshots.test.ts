@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { InvariantError, type SnapshotMessage } from '../../ts/raft/index.js';
-import { TestCluster, type ClusterOptions, diskWith, confWithVoters } from './harness.js';
+import { type ClusterOptions, confWithVoters, diskWith, TestCluster } from './harness.js';
 
 const progressState = (cluster: TestCluster, id: number) =>
   cluster
@@ -33,7 +33,13 @@ function withFollowerNeedingSnapshot(options: Partial<ClusterOptions> = {}): Tes
 }
 
 /** Returns a snapshot message from the leader of `term` to replica 1. */
-function snapshotMessage(fields: { from: number; term: number; index: number; logTerm: number; round?: number }): SnapshotMessage {
+function snapshotMessage(fields: {
+  from: number;
+  term: number;
+  index: number;
+  logTerm: number;
+  round?: number;
+}): SnapshotMessage {
   return { type: 'snapshot', to: 1, session: 1, commit: fields.index, compactionLimit: 0, round: 0, ...fields };
 }
 
@@ -159,7 +165,10 @@ describe('a follower that receives a snapshot', () => {
     follower.step(snapshotMessage({ from: 2, term: 1, index: 9, logTerm: 1 }));
     follower.processReady();
     cluster.completeWrites(1);
-    assert.deepEqual([follower.raft.commit, follower.raft.durableIndex, follower.raft.lastIndex, follower.applied], [9, 9, 9, 9]);
+    assert.deepEqual(
+      [follower.raft.commit, follower.raft.durableIndex, follower.raft.lastIndex, follower.applied],
+      [9, 9, 9, 9],
+    );
     assert.deepEqual([follower.raft.firstIndex, follower.raft.termAt(9), follower.raft.logBytes], [10, 1, 0]);
   });
 

@@ -270,7 +270,8 @@ export class TestReplica {
       this.applied = ready.applyUpTo;
       this.raft.onApplied(ready.applyUpTo);
     }
-    if (ready.install !== null) this.pendingWrites.push({ ready, records: [], heldMessages: [], install: ready.install });
+    if (ready.install !== null)
+      this.pendingWrites.push({ ready, records: [], heldMessages: [], install: ready.install });
   }
 
   /** Fails the pending snapshot install before it changes the disk, as if the file were corrupt. */

@@ -40,7 +40,14 @@
 import assert from 'node:assert/strict';
 import type { Health } from '../../ts/raft/index.js';
 import { formatEntry, formatLinks, formatLog, formatMessage, formatProgress, formatState } from './format.js';
-import { TestCluster, type ClusterOptions, type Disk, diskWith, type ReplicaEvent, type TestReplica } from './harness.js';
+import {
+  type ClusterOptions,
+  type Disk,
+  diskWith,
+  type ReplicaEvent,
+  TestCluster,
+  type TestReplica,
+} from './harness.js';
 
 interface Block {
   readonly head: readonly string[]; // The comment and command lines, verbatim.
@@ -69,7 +76,8 @@ export function run(text: string): string {
   const interpreter = new Interpreter();
   const blocks = parse(text).map((block) => {
     const output = block.commands.flatMap((command) => interpreter.execute(command));
-    const separator = block.commands.length === 0 || (output.length === 0 && block.expected.length === 0) ? [] : ['----'];
+    const separator =
+      block.commands.length === 0 || (output.length === 0 && block.expected.length === 0) ? [] : ['----'];
     return [...block.head, ...separator, ...output].join('\n');
   });
   return `${blocks.join('\n\n')}\n`;
@@ -121,7 +129,11 @@ class Interpreter {
 
   #presetLog(args: string[]): void {
     const settings = parseOptions(args.slice(1));
-    const hardState = { term: Number(settings.term ?? 0), vote: Number(settings.vote ?? 0), commit: Number(settings.commit ?? 0) };
+    const hardState = {
+      term: Number(settings.term ?? 0),
+      vote: Number(settings.vote ?? 0),
+      commit: Number(settings.commit ?? 0),
+    };
     const terms = parseIds(settings.terms);
     this.#disks[Number(args[0])] = diskWith(terms, { ...hardState, term: Math.max(hardState.term, ...terms) });
   }
@@ -164,7 +176,8 @@ class Interpreter {
     if (hardState !== null && !this.#quiet && this.#slow) {
       this.#output.push(`${id}: write term=${hardState.term} vote=${hardState.vote} commit=${hardState.commit}`);
     }
-    if (event.records.length > 0 && !this.#quiet) this.#output.push(`${id}: append ${event.records.map(formatEntry).join(', ')}`);
+    if (event.records.length > 0 && !this.#quiet)
+      this.#output.push(`${id}: append ${event.records.map(formatEntry).join(', ')}`);
     for (const { context, index } of ready.reads) this.#output.push(`${id}: read ${context} at ${index}`);
     for (const context of ready.readsLost) this.#output.push(`${id}: read ${context} aborted`);
     for (const to of ready.needSnapshot) this.#output.push(`${id}: needs a snapshot for ${to}`);
@@ -279,7 +292,8 @@ const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } =
   restart: ({ cluster, id }) => cluster.replica(id).restart(),
   stabilize: ({ cluster }) => cluster.stabilize(),
   state: ({ cluster, args, id, print }) => {
-    for (const replica of cluster.replicas.values()) if (args.length === 0 || replica.id === id) print(formatState(replica));
+    for (const replica of cluster.replicas.values())
+      if (args.length === 0 || replica.id === id) print(formatState(replica));
   },
   progress: ({ cluster, id, print }) => {
     const raft = cluster.raft(id);

@@ -6,7 +6,7 @@ import { describe, test } from 'node:test';
 import { type Append, HEALTH, InvariantError, type Message, type ReplicaId } from '../../ts/raft/index.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
-import { TestCluster, diskWith, ENTRY_BYTES } from './harness.js';
+import { diskWith, ENTRY_BYTES, TestCluster } from './harness.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -14,13 +14,24 @@ const small = fc.nat({ max: 9 });
 const anyNumber = fc.oneof({ weight: 6, arbitrary: small }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
-const leaderFields = { ...envelope, session: anyNumber, commit: anyNumber, compactionLimit: anyNumber, round: anyNumber };
+const leaderFields = {
+  ...envelope,
+  session: anyNumber,
+  commit: anyNumber,
+  compactionLimit: anyNumber,
+  round: anyNumber,
+};
 
 /**
  * Appends that pass the multi-Raft layer's checks: consecutive indexes, and non-decreasing terms up to the message's.
  */
 const append: fc.Arbitrary<Message> = fc
-  .record({ ...leaderFields, index: anyNumber, logTerm: term, termIncrements: fc.array(fc.nat({ max: 2 }), { maxLength: 5 }) })
+  .record({
+    ...leaderFields,
+    index: anyNumber,
+    logTerm: term,
+    termIncrements: fc.array(fc.nat({ max: 2 }), { maxLength: 5 }),
+  })
   .map(({ termIncrements, ...m }): Append => {
     let lastTerm = m.logTerm;
     const entries = termIncrements.map((step, i) => {
@@ -55,7 +66,13 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     ...{ hintIndex: anyNumber, hintTerm: anyNumber, round: anyNumber, health: fc.constantFrom(...HEALTH) },
   }),
   fc.record({
-    ...{ type: fc.constant('heartbeatReply'), ...envelope, session: fc.nat({ max: 3 }), index: anyNumber, round: anyNumber },
+    ...{
+      type: fc.constant('heartbeatReply'),
+      ...envelope,
+      session: fc.nat({ max: 3 }),
+      index: anyNumber,
+      round: anyNumber,
+    },
     health: fc.constantFrom(...HEALTH),
   }),
 );
@@ -103,7 +120,11 @@ test('no sequence of messages that pass validation violates an invariant', () =>
       let currentTerm = 1;
       const terms = log.map((step) => (currentTerm += step));
       const hardState = { term: currentTerm, vote: 0, commit: Math.min(commit, log.length) };
-      const cluster = new TestCluster({ voters: [1, 2, 3], disks: { 1: diskWith(terms, hardState) }, electionTicks: 5 });
+      const cluster = new TestCluster({
+        voters: [1, 2, 3],
+        disks: { 1: diskWith(terms, hardState) },
+        electionTicks: 5,
+      });
       for (const action of events) applyEvent(cluster, action);
     }),
     { numRuns: 3_000 },
@@ -129,7 +150,11 @@ describe('validateMessage', () => {
     const cluster = clusterWithLeader();
     assertGolden('heartbeat in a term that the receiver led', cluster.raft(1).validateMessage(heartbeat(3, 1, 1)));
     assertGolden('heartbeat from a second leader', cluster.raft(2).validateMessage(heartbeat(3, 2, 1)));
-    assert.throws(() => cluster.raft(2).step(heartbeat(3, 2, 1)), InvariantError, 'without validation, the message violates an invariant');
+    assert.throws(
+      () => cluster.raft(2).step(heartbeat(3, 2, 1)),
+      InvariantError,
+      'without validation, the message violates an invariant',
+    );
     cluster.forceStepDown(1);
     assertGolden('heartbeat in a term that the receiver led', cluster.raft(1).validateMessage(heartbeat(3, 1, 1)));
     assert.equal(cluster.raft(1).validateMessage(heartbeat(3, 1, 2)), '');

@@ -1,10 +1,10 @@
 // Tests the replies and the ordering of Redis commands, also after a split. The tests in suite/ cover many more cases.
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
-import { COMMANDS } from '../../ts/redis/dispatch.js';
+import { COMMANDS } from '../../ts/server/redis/dispatch.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
-import { redisTest, collectMessages, sendInlineCommands } from '../support/redis.js';
+import { collectMessages, redisTest, sendInlineCommands } from '../support/redis.js';
 import { readText } from '../support/sources.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -84,18 +84,21 @@ redisTest('pipelined commands take effect in order', async ({ redis }) => {
   );
 });
 
-redisTest('maximum-size values are returned even if they exceed one frame together, and larger ones are rejected', async ({ redis }) => {
-  const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
-  const [, values] = await Promise.all([
-    redis.set('a', large, 'EX', 999),
-    Promise.all(keys.map((key) => redis.get(key))),
-    redis.incr('n'),
-  ]);
-  assert.ok([...values, ...(await redis.mget(keys))].every((value) => value === large));
-  await assert.rejects(redis.set('a', `${large}x`), goldenReply('value too large', 'ERR'));
-  await assert.rejects(redis.set('a', large.repeat(5)), goldenReply('request too large', 'ERR'));
-  assert.equal(await redis.strlen('a'), MiB);
-});
+redisTest(
+  'maximum-size values are returned even if they exceed one frame together, and larger ones are rejected',
+  async ({ redis }) => {
+    const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
+    const [, values] = await Promise.all([
+      redis.set('a', large, 'EX', 999),
+      Promise.all(keys.map((key) => redis.get(key))),
+      redis.incr('n'),
+    ]);
+    assert.ok([...values, ...(await redis.mget(keys))].every((value) => value === large));
+    await assert.rejects(redis.set('a', `${large}x`), goldenReply('value too large', 'ERR'));
+    await assert.rejects(redis.set('a', large.repeat(5)), goldenReply('request too large', 'ERR'));
+    assert.equal(await redis.strlen('a'), MiB);
+  },
+);
 
 redisTest('EXEC runs only if no watched key has changed', async ({ redis, newClient }) => {
   const other = newClient();
@@ -109,65 +112,76 @@ redisTest('EXEC runs only if no watched key has changed', async ({ redis, newCli
   assert.equal(await execSucceeds(() => redis.get('k')), true);
   assert.equal(await execSucceeds(() => other.expire('k', 99)), false);
   assert.equal(await execSucceeds(() => other.del('k')), false);
-  assert.equal(await execSucceeds(async () => [await other.set('k', 1), await redis.get('k'), await other.del('k')]), false);
+  assert.equal(
+    await execSucceeds(async () => [await other.set('k', 1), await redis.get('k'), await other.del('k')]),
+    false,
+  );
   assert.equal(await redis.get('n'), '1');
 });
 
-redisTest('keyspace notifications report expiry, and writes through any protocol', async ({ redis, newClient, store }) => {
-  const subscriber = newClient();
-  await subscriber.psubscribe('__keyspace@0__:*');
-  const events = collectMessages(subscriber, 8);
-  await store.put('a', '1');
-  await redis.pipeline().incr('a').rename('a', 'b').del('b').del('b').set('c', 1, 'PX', 1).exec();
-  const expected = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
-  assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), expected);
-  await redis.config('SET', 'notify-keyspace-events', 'Kg');
-  const laterEvents = collectMessages(subscriber, 1);
-  await redis.pipeline().set('d', 1).del('d').exec();
-  assert.deepEqual(await laterEvents, ['__keyspace@0__:d del']);
-});
+redisTest(
+  'keyspace notifications report expiry, and writes through any protocol',
+  async ({ redis, newClient, store }) => {
+    const subscriber = newClient();
+    await subscriber.psubscribe('__keyspace@0__:*');
+    const events = collectMessages(subscriber, 8);
+    await store.put('a', '1');
+    await redis.pipeline().incr('a').rename('a', 'b').del('b').del('b').set('c', 1, 'PX', 1).exec();
+    const expected = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
+    assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), expected);
+    await redis.config('SET', 'notify-keyspace-events', 'Kg');
+    const laterEvents = collectMessages(subscriber, 1);
+    await redis.pipeline().set('d', 1).del('d').exec();
+    assert.deepEqual(await laterEvents, ['__keyspace@0__:d del']);
+  },
+);
 
-redisTest('commands, transactions and scripts work across shards after a split', async ({ redis, newClient, store }) => {
-  const keys = [...'abcdefghijklmnopqrstuvwxyz'];
-  const subscriber = newClient();
-  await subscriber.subscribe('news');
-  await redis.mset(keys.flatMap((key) => [key, key]));
-  await store.cluster.split('m');
-  assert.deepEqual(await redis.mget(keys), keys);
-  assert.equal(await redis.exists(keys), 26);
-  assert.deepEqual(await redis.keys('[k-n]'), [...'klmn']);
-  assert.deepEqual((await redis.scanStream({ count: 5 }).toArray()).flat(), keys);
-  await redis.mset('a', 1, 'z', 1);
-  assert.deepEqual(await redis.multi().incr('a').get('b').incr('z').exec(), [
-    [null, 2],
-    [null, 'b'],
-    [null, 2],
-  ]);
-  await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
-  assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
-  const scriptWithComputedKeys =
-    "local i = redis.call('incr', 'id') redis.call('set', 'job' .. i, 1) redis.call('set', 'state' .. i, 1)";
-  await Promise.all([redis, newClient()].flatMap((client) => Array.from({ length: 5 }, () => client.eval(scriptWithComputedKeys, 0))));
-  assert.equal(await redis.eval("return #redis.call('keys', 'state*')", 0), 10);
-  await redis.pipeline().eval("redis.call('set', KEYS[1], redis.call('get', 'z'))", 1, 'c').set('c', 'last').exec();
-  assert.equal(await redis.get('c'), 'last');
-  await redis.expire('b', 1_000);
-  for (const isChanged of [false, true]) {
-    await redis.watch('b');
-    if (isChanged) await newClient().expire('b', 2_000);
-    assert.equal((await redis.multi().incr('z').exec()) === null, isChanged);
-  }
-  await redis.rename('b', 'y');
-  assert.deepEqual([await redis.mget('b', 'y'), Math.round((await redis.ttl('y')) / 1_000)], [[null, 'b'], 2]);
-  const messages = collectMessages(subscriber, 2);
-  await redis.multi().set('a', 1).set('z', 1).publish('news', '1').exec();
-  await redis.publish('news', '2');
-  assert.deepEqual((await messages).sort(), ['news 1', 'news 2']);
-  await store.cluster.split('t');
-  assert.equal(await redis.del('a', 'n', 'z', 'zz'), 3);
-  await redis.flushall();
-  assert.equal(await redis.dbsize(), 0);
-});
+redisTest(
+  'commands, transactions and scripts work across shards after a split',
+  async ({ redis, newClient, store }) => {
+    const keys = [...'abcdefghijklmnopqrstuvwxyz'];
+    const subscriber = newClient();
+    await subscriber.subscribe('news');
+    await redis.mset(keys.flatMap((key) => [key, key]));
+    await store.cluster.split('m');
+    assert.deepEqual(await redis.mget(keys), keys);
+    assert.equal(await redis.exists(keys), 26);
+    assert.deepEqual(await redis.keys('[k-n]'), [...'klmn']);
+    assert.deepEqual((await redis.scanStream({ count: 5 }).toArray()).flat(), keys);
+    await redis.mset('a', 1, 'z', 1);
+    assert.deepEqual(await redis.multi().incr('a').get('b').incr('z').exec(), [
+      [null, 2],
+      [null, 'b'],
+      [null, 2],
+    ]);
+    await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
+    assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
+    const scriptWithComputedKeys =
+      "local i = redis.call('incr', 'id') redis.call('set', 'job' .. i, 1) redis.call('set', 'state' .. i, 1)";
+    await Promise.all(
+      [redis, newClient()].flatMap((client) => Array.from({ length: 5 }, () => client.eval(scriptWithComputedKeys, 0))),
+    );
+    assert.equal(await redis.eval("return #redis.call('keys', 'state*')", 0), 10);
+    await redis.pipeline().eval("redis.call('set', KEYS[1], redis.call('get', 'z'))", 1, 'c').set('c', 'last').exec();
+    assert.equal(await redis.get('c'), 'last');
+    await redis.expire('b', 1_000);
+    for (const isChanged of [false, true]) {
+      await redis.watch('b');
+      if (isChanged) await newClient().expire('b', 2_000);
+      assert.equal((await redis.multi().incr('z').exec()) === null, isChanged);
+    }
+    await redis.rename('b', 'y');
+    assert.deepEqual([await redis.mget('b', 'y'), Math.round((await redis.ttl('y')) / 1_000)], [[null, 'b'], 2]);
+    const messages = collectMessages(subscriber, 2);
+    await redis.multi().set('a', 1).set('z', 1).publish('news', '1').exec();
+    await redis.publish('news', '2');
+    assert.deepEqual((await messages).sort(), ['news 1', 'news 2']);
+    await store.cluster.split('t');
+    assert.equal(await redis.del('a', 'n', 'z', 'zz'), 3);
+    await redis.flushall();
+    assert.equal(await redis.dbsize(), 0);
+  },
+);
 
 redisTest('MGET and EXISTS read several shards atomically', async ({ redis, newClient, store }) => {
   await redis.set('a', 'token');

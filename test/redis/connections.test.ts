@@ -6,13 +6,13 @@ import { connect } from 'node:net';
 import { test } from 'node:test';
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
-import type { AccessPolicy, Permission } from '../../ts/kv/access/access-control.js';
-import { array, bulk, RedisError, toByteString } from '../../ts/redis/replies.js';
-import { RequestReader, type Args } from '../../ts/redis/request-reader.js';
+import type { AccessPolicy, Permission } from '../../ts/kv/auth/access-control.js';
+import { array, bulk, RedisError, toByteString } from '../../ts/server/redis/replies.js';
+import { type Args, RequestReader } from '../../ts/server/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
-import { redisTest, HOST, collectMessages, sendInlineCommands } from '../support/redis.js';
+import { collectMessages, HOST, redisTest, sendInlineCommands } from '../support/redis.js';
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
@@ -32,11 +32,16 @@ function parseInChunks(text: string, chunkBytes: number): string[][] {
 test('requests parse identically for any chunk size and any trailing bytes', () => {
   const argument = fc.string({ unit: fc.constantFrom('*1\r\n', '$1\r\n', '\r\n', ...'*$-01 "\r\n\xff') });
   const requests = fc.array(fc.array(argument, { minLength: 1 }));
-  const property = fc.property(requests, argument, fc.integer({ min: 1, max: 40 }), (commands, trailingBytes, chunkBytes) => {
-    const text = commands.map((args) => array(args.map(bulk))).join('') + trailingBytes;
-    assert.deepEqual(parseInChunks(text, chunkBytes).slice(0, commands.length), commands);
-    assert.deepEqual(parseInChunks(text, chunkBytes), parseInChunks(text, MiB));
-  });
+  const property = fc.property(
+    requests,
+    argument,
+    fc.integer({ min: 1, max: 40 }),
+    (commands, trailingBytes, chunkBytes) => {
+      const text = commands.map((args) => array(args.map(bulk))).join('') + trailingBytes;
+      assert.deepEqual(parseInChunks(text, chunkBytes).slice(0, commands.length), commands);
+      assert.deepEqual(parseInChunks(text, chunkBytes), parseInChunks(text, MiB));
+    },
+  );
   fc.assert(property, { numRuns: 500 });
 });
 
@@ -72,7 +77,8 @@ redisTest(
   { limits: { redisBytesTotalMax: 12 * MiB } },
 );
 
-const permits = (permission: Permission): boolean => 'keys' in permission && toByteString(permission.keys.first).startsWith('my');
+const permits = (permission: Permission): boolean =>
+  'keys' in permission && toByteString(permission.keys.first).startsWith('my');
 const access: AccessPolicy = (_, credentials) =>
   credentials?.user === 'ada' && credentials.secret === 's' ? { name: 'Ada', permits } : undefined;
 
@@ -83,33 +89,46 @@ redisTest(
       await sendInlineCommands(port, 'get my', 'hello 3', 'auth s', 'get my'),
       /^-NOAUTH .* -NOAUTH .* -WRONGPASS .* -NOAUTH/,
     );
-    assert.match(await sendInlineCommands(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'), /:1 \+RESET -NOAUTH/);
+    assert.match(
+      await sendInlineCommands(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'),
+      /:1 \+RESET -NOAUTH/,
+    );
     assert.equal(await sendInlineCommands(port, 'auth ada s', 'keys my*'), '+OK *1 $2 my');
     const forbiddenCommands =
       'get a,mset my 1 a 1,rename my a,watch a,scan 0,flushall,eval "" 1 a,psubscribe *,publish a 1,client list';
     for (const line of forbiddenCommands.split(','))
-      assert.match(await sendInlineCommands(port, 'auth ada s', 'multi', line, 'exec'), /^\+OK \+OK -NOPERM .* -EXECABORT/, line);
+      assert.match(
+        await sendInlineCommands(port, 'auth ada s', 'multi', line, 'exec'),
+        /^\+OK \+OK -NOPERM .* -EXECABORT/,
+        line,
+      );
   },
   { environment: { access } },
 );
 
-redisTest('other clients are served while a message is matched against expensive patterns', async ({ redis, newClient }) => {
-  const [subscriber, other, channel] = [newClient(), newClient(), 'a'.repeat(4_096)];
-  await other.ping();
-  await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
-  await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
-  const [first, commands] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
-  const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
-  await first;
-  assert.equal(await Promise.race([commands, other.ping()]), 'PONG');
-  assert.deepEqual(
-    (await commands).map((message) => message.at(-1)),
-    ['1', '1', '2', '2'],
-  );
-  assert.deepEqual(await published, [2, 2]);
-});
+redisTest(
+  'other clients are served while a message is matched against expensive patterns',
+  async ({ redis, newClient }) => {
+    const [subscriber, other, channel] = [newClient(), newClient(), 'a'.repeat(4_096)];
+    await other.ping();
+    await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
+    await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
+    const [first, commands] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
+    const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
+    await first;
+    assert.equal(await Promise.race([commands, other.ping()]), 'PONG');
+    assert.deepEqual(
+      (await commands).map((message) => message.at(-1)),
+      ['1', '1', '2', '2'],
+    );
+    assert.deepEqual(await published, [2, 2]);
+  },
+);
 
 redisTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
   const expectedReplies = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
-  assert.deepEqual((await sendInlineCommands(port, ...expectedReplies.map(() => 'incr n\n\nx'))).match(/:\d+/g), expectedReplies);
+  assert.deepEqual(
+    (await sendInlineCommands(port, ...expectedReplies.map(() => 'incr n\n\nx'))).match(/:\d+/g),
+    expectedReplies,
+  );
 });

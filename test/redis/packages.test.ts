@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { HOST, collectMessages } from '../support/redis.js';
+import { collectMessages, HOST } from '../support/redis.js';
 import { PACKAGES, type Target, type Workload } from './packages.js';
 
 async function start(t: TestContext, useSentinel: boolean) {
@@ -20,7 +20,11 @@ async function start(t: TestContext, useSentinel: boolean) {
   const { nodes } = await (await cluster.client()).status();
   const redisAddresses = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
   const ports = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
-  const target: Target = { ports, sentinels: useSentinel ? redisAddresses : undefined, addCleanup: (close) => closers.push(close) };
+  const target: Target = {
+    ports,
+    sentinels: useSentinel ? redisAddresses : undefined,
+    addCleanup: (close) => closers.push(close),
+  };
   return { target, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(leader)) };
 }
 

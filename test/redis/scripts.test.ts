@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { redisTest, HOST, collectMessages, sendInlineCommands } from '../support/redis.js';
+import { collectMessages, HOST, redisTest, sendInlineCommands } from '../support/redis.js';
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
@@ -77,15 +77,19 @@ const EXPENSIVE_SCRIPTS = [
   `local a return ${'a or '.repeat(13_000)} a`,
 ];
 
-redisTest('expensive instructions count towards the cost budget, and a large argument alone does not exhaust it', async ({ redis }) => {
-  for (const source of EXPENSIVE_SCRIPTS) await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
-  // Lua hashes only every second byte of strings of this length, so these strings collide.
-  const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
-  await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
-  const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
-  await assert.rejects(redis.eval(publishLoop, 1, 'k'.repeat(4_096)), OVER_BUDGET);
-  assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
-});
+redisTest(
+  'expensive instructions count towards the cost budget, and a large argument alone does not exhaust it',
+  async ({ redis }) => {
+    for (const source of EXPENSIVE_SCRIPTS)
+      await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
+    // Lua hashes only every second byte of strings of this length, so these strings collide.
+    const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
+    await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
+    const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
+    await assert.rejects(redis.eval(publishLoop, 1, 'k'.repeat(4_096)), OVER_BUDGET);
+    assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
+  },
+);
 
 redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
   // The budget covers compiling this script once, but not twice.
@@ -110,7 +114,8 @@ test('a script has the same effect on every replica, regardless of the scripts t
   await cluster.waitForMembership();
   const leader = await cluster.leader();
   const port = Number(/"redis":"[\d.]+:(\d+)/.exec(cluster.log(leader))?.[1]);
-  const run = async (): Promise<void> => assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
+  const run = async (): Promise<void> =>
+    assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
   const client = await cluster.client();
   await run();
   await client.compact();

@@ -3,7 +3,7 @@
 // entry.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
+import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
 
 test('BasicAgree2B: each proposal is committed on all replicas at the next index, and nothing is committed earlier', async () => {
   await using lab = await RaftHarness.open({ seed: 2201, replicas: 3 });
@@ -29,7 +29,11 @@ test('FailAgree2B: two of three replicas keep committing, and the third catches 
   lab.commitOne(3);
   lab.run(1_000);
   lab.commitOne(3, { retry: false });
-  assert.deepEqual([lab.waitForLeader(), lab.term()], [leader, term], 'the reconnected follower must not depose the leader');
+  assert.deepEqual(
+    [lab.waitForLeader(), lab.term()],
+    [leader, term],
+    'the reconnected follower must not depose the leader',
+  );
   lab.verify();
 });
 
@@ -84,7 +88,9 @@ test('Rejoin2B: uncommitted entries of a partitioned leader are overwritten when
   lab.commitOne(3);
   const first = lab.waitForLeader();
   lab.disconnect(first);
-  const minorityProposals = Array.from({ length: 3 }, () => lab.propose(first)).filter((proposal): proposal is Proposal => proposal !== null);
+  const minorityProposals = Array.from({ length: 3 }, () => lab.propose(first)).filter(
+    (proposal): proposal is Proposal => proposal !== null,
+  );
   assert.equal(minorityProposals.length, 3);
   lab.commitOne(2);
   const secondLeader = lab.waitForLeader();
@@ -119,7 +125,10 @@ test('Backup2B: logs that diverge by 50 entries converge with at most two reject
   lab.commitOne(5);
   for (const { value } of uncommitted) assert.equal(lab.log.isApplied(value), false);
   const { rejectedAppends } = lab.trafficSince();
-  assert.ok(rejectedAppends <= 3 * 4 * 2, `${rejectedAppends} rejected appends for four followers and three new leaders`);
+  assert.ok(
+    rejectedAppends <= 3 * 4 * 2,
+    `${rejectedAppends} rejected appends for four followers and three new leaders`,
+  );
   lab.verify();
 });
 

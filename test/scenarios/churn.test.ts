@@ -1,7 +1,7 @@
 // Churn tests from MIT 6.824, lab 2C: clients keep proposing while replicas are partitioned, crash and restart.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
+import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
 
 const POLL_DELAYS_MS = [10, 20, 50, 100, 200];
 
@@ -74,8 +74,11 @@ for (const network of ['reliable', 'unreliable'] as const) {
         lab.commitOne(5);
         const observedCommits = clients.flatMap(({ committed }) => committed);
         assert.ok(observedCommits.length > 50, `only ${observedCommits.length} values were committed`);
-        const log = new Set(Array.from({ length: lab.log.maxAppliedIndex + 1 }, (_, index) => lab.log.valuesAt(index)).flat());
-        for (const value of observedCommits) assert.ok(log.has(value), `${value} was committed but is missing from the log`);
+        const log = new Set(
+          Array.from({ length: lab.log.maxAppliedIndex + 1 }, (_, index) => lab.log.valuesAt(index)).flat(),
+        );
+        for (const value of observedCommits)
+          assert.ok(log.has(value), `${value} was committed but is missing from the log`);
         lab.verify();
       },
     );

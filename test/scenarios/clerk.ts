@@ -5,7 +5,14 @@ import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
 import { BATCH_STATUS } from '../../ts/proto/result-batch.js';
-import { type DecodedResponse, appendFrame, putFrame, decodeResponse, readFrame, SESSION_SECRET } from '../support/simulated/frames.js';
+import {
+  appendFrame,
+  type DecodedResponse,
+  decodeResponse,
+  putFrame,
+  readFrame,
+  SESSION_SECRET,
+} from '../support/simulated/frames.js';
 import type { RaftHarness } from '../support/simulated/raft-harness.js';
 
 export type Operation =
@@ -76,7 +83,8 @@ export class Clerk implements Requester {
   #encode(operation: Operation, sequence: number): Buffer {
     const options = { deadlineMs: EXECUTE_TIMEOUT_MS };
     if (operation.op === 'get') return readFrame([operation.key], options);
-    const frame = operation.op === 'put' ? putFrame([operation], options) : appendFrame(operation.key, operation.value, options);
+    const frame =
+      operation.op === 'put' ? putFrame([operation], options) : appendFrame(operation.key, operation.value, options);
     stampSession(frame, { id: this.#session, secret: SESSION_SECRET }, sequence, sequence - 1);
     return frame;
   }

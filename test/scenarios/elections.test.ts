@@ -23,7 +23,11 @@ test('ReElection2A: a partitioned leader is replaced, and a leader exists only w
   assert.notEqual(secondLeader, firstLeader);
   const { term } = lab.raft(secondLeader);
   lab.connect(firstLeader);
-  assert.equal(lab.waitForLeader(), secondLeader, 'the old leader must not depose the new one, because its pre-vote is rejected');
+  assert.equal(
+    lab.waitForLeader(),
+    secondLeader,
+    'the old leader must not depose the new one, because its pre-vote is rejected',
+  );
   assert.equal(lab.term(), term);
 
   lab.disconnect(secondLeader, lab.nextId(secondLeader));

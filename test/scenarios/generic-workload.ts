@@ -77,7 +77,11 @@ class OwnKeyClient {
  * read returns the current value.
  */
 export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> {
-  await using lab = await RaftHarness.open({ seed: config.seed, replicas: config.replicas, options: config.options ?? {} });
+  await using lab = await RaftHarness.open({
+    seed: config.seed,
+    replicas: config.replicas,
+    options: config.options ?? {},
+  });
   lab.unreliable = config.unreliable ?? false;
   const clients = Array.from({ length: config.clients }, (_, i) => new OwnKeyClient(lab, i));
   for (let round = 0; round < ROUNDS; round++) await runRound(lab, clients, config);
@@ -106,7 +110,11 @@ export async function runRound(
 ): Promise<void> {
   for (const client of clients) client.start();
   if (config.partitions === true) lab.run(1_000);
-  for (const end = lab.now + ROUND_MS; lab.now < end; lab.run(config.partitions === true ? 1_000 + lab.randomInt(200) : 1_000)) {
+  for (
+    const end = lab.now + ROUND_MS;
+    lab.now < end;
+    lab.run(config.partitions === true ? 1_000 + lab.randomInt(200) : 1_000)
+  ) {
     if (config.partitions === true) partitionRandomly(lab);
   }
   for (const client of clients) client.stopped = true;

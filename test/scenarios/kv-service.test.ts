@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
 import { Clerk } from './clerk.js';
-import { type WorkloadOptions, runOwnKeyWorkload } from './generic-workload.js';
+import { runOwnKeyWorkload, type WorkloadOptions } from './generic-workload.js';
 import { runRandomKeyWorkload } from './random-key-workload.js';
 import { appendSequentially } from './sequential-appends.js';
 
@@ -84,11 +84,9 @@ test('OnePartition3A: during a partition only the majority serves requests, and 
   const minority = [lab.nextId(leader), leader];
   const majority = lab.ids.filter((id) => !minority.includes(id));
   lab.partition(majority, minority);
-  const [majorityClerk, minorityWriter, minorityReader] = [majority, minority, minority].map((servers) => new Clerk(lab, servers)) as [
-    Clerk,
-    Clerk,
-    Clerk,
-  ];
+  const [majorityClerk, minorityWriter, minorityReader] = [majority, minority, minority].map(
+    (servers) => new Clerk(lab, servers),
+  ) as [Clerk, Clerk, Clerk];
   majorityClerk.call({ op: 'put', key: '1', value: '14' });
   assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '14');
 

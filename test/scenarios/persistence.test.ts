@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/raft-harness.js';
+import { QUICK_ELECTIONS, RaftHarness } from '../support/simulated/raft-harness.js';
 
 for (const seed of seeds(2301, 2302)) {
   seededTest(
@@ -42,7 +42,12 @@ for (const seed of seeds(2301, 2302)) {
       for (let round = 0; round < 5; round++) {
         lab.commitOne(5);
         const leader = lab.waitForLeader();
-        const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(leader, offset)) as [number, number, number, number];
+        const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(leader, offset)) as [
+          number,
+          number,
+          number,
+          number,
+        ];
         lab.disconnect(a, b);
         lab.commitOne(3);
         lab.disconnect(leader, c, d);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/raft-harness.js';
+import { QUICK_ELECTIONS, RaftHarness } from '../support/simulated/raft-harness.js';
 
 for (const seed of seeds(2311, 2312, 2313)) {
   seededTest(
@@ -50,13 +50,21 @@ test('a vote that is not durable elects no leader, so the voter can safely vote 
   await elect(lab, firstCandidate, [], 'candidate');
   const { term } = lab.raft(firstCandidate);
   lab.run(300);
-  assert.deepEqual([lab.isLeader(firstCandidate), lab.raft(voter).term], [false, term], 'a leader was elected with a vote that is not durable');
+  assert.deepEqual(
+    [lab.isLeader(firstCandidate), lab.raft(voter).term],
+    [false, term],
+    'a leader was elected with a vote that is not durable',
+  );
   await lab.crash(voter);
   lab.disconnect(firstCandidate);
   lab.connect(secondCandidate);
   await lab.restart(voter);
   await elect(lab, secondCandidate, [voter]);
-  assert.equal(lab.raft(secondCandidate).term, term, 'the second candidate must win the term in which the first one campaigned');
+  assert.equal(
+    lab.raft(secondCandidate).term,
+    term,
+    'the second candidate must win the term in which the first one campaigned',
+  );
   lab.connect(firstCandidate);
   lab.commitOne(3);
   lab.verify();
@@ -89,7 +97,10 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
 
   // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends with later entries are dropped.
   lab.shouldDrop = (message) =>
-    message.type === 'append' && message.from === s1 && message.last > index && lab.raft(message.to).termAt(message.index) === message.logTerm;
+    message.type === 'append' &&
+    message.from === s1 &&
+    message.last > index &&
+    lab.raft(message.to).termAt(message.index) === message.logTerm;
   lab.disconnect(s4);
   await lab.restart(s1);
   lab.connect(s2);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { checkHistory, explain, HistoryRecorder, type Input } from '../simulation/linearizability/index.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
 import { Clerk, type Operation } from './clerk.js';
-import { type WorkloadOptions, type WorkloadClient, runRound } from './generic-workload.js';
+import { runRound, type WorkloadClient, type WorkloadOptions } from './generic-workload.js';
 
 const THINK_TIME_MS = 50;
 
@@ -61,7 +61,11 @@ function inputOf(operation: Operation): Input {
 
 /** Runs the labs' `GenericTest` with random keys, and asserts that the recorded history is linearizable. */
 export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<void> {
-  await using lab = await RaftHarness.open({ seed: config.seed, replicas: config.replicas, options: config.options ?? {} });
+  await using lab = await RaftHarness.open({
+    seed: config.seed,
+    replicas: config.replicas,
+    options: config.options ?? {},
+  });
   lab.unreliable = config.unreliable ?? false;
   const history = new HistoryRecorder();
   const setupClerk = new Clerk(lab);
@@ -71,7 +75,10 @@ export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<voi
     setupClerk.call(operation);
     history.returned(op, {}, lab.now);
   }
-  const clients = Array.from({ length: config.clients }, (_, i) => new RandomKeyClient(lab, i, config.clients, history));
+  const clients = Array.from(
+    { length: config.clients },
+    (_, i) => new RandomKeyClient(lab, i, config.clients, history),
+  );
   for (let round = 0; round < 3; round++) await runRound(lab, clients, config);
   const operations = history.operations();
   assert.ok(operations.length > 200, `only ${operations.length} operations completed`);

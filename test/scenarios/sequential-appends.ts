@@ -9,7 +9,10 @@ const APPENDS = 1_000;
 const APPEND_MS_MAX = 5;
 
 /** Runs the appends and asserts their average latency. Returns whether the leader's log was compacted. */
-export async function appendSequentially(seed: number, options: Partial<KvNodeOptions> = {}): Promise<{ compacted: boolean }> {
+export async function appendSequentially(
+  seed: number,
+  options: Partial<KvNodeOptions> = {},
+): Promise<{ compacted: boolean }> {
   await using lab = await RaftHarness.open({ seed, replicas: 3, options });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'get', key: 'x' });

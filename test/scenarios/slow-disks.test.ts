@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../support/simulated/frames.js';
-import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
+import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
 
 function proposeAt(lab: RaftHarness, leader: number): Proposal {
@@ -28,7 +28,11 @@ for (const ending of ['recovers', 'loses power'] as const) {
     assert.equal(lab.outcomeOf(proposal), '', 'the leader must not respond yet');
     if (ending === 'recovers') {
       lab.resumeDisk(leader);
-      lab.runUntil(() => lab.isAppliedOn(proposal, 3) && lab.outcomeOf(proposal) === 'written', 'the leader to catch up', 500);
+      lab.runUntil(
+        () => lab.isAppliedOn(proposal, 3) && lab.outcomeOf(proposal) === 'written',
+        'the leader to catch up',
+        500,
+      );
     } else {
       await lab.restart(leader);
       assert.ok(lab.raft(leader).lastIndex < index, 'the leader must have lost its unsynced copy');
@@ -68,7 +72,10 @@ test('early_apply_leader_demote_by_append: uncommitted entries of a deposed lead
   lab.commitOne(2);
   lab.connect(oldLeader);
   lab.run(300);
-  assert.ok(lab.raft(oldLeader).durableIndex < lab.raft(oldLeader).lastIndex, 'the old leader must have entries that are not durable yet');
+  assert.ok(
+    lab.raft(oldLeader).durableIndex < lab.raft(oldLeader).lastIndex,
+    'the old leader must have entries that are not durable yet',
+  );
   lab.resumeDisk(oldLeader);
   lab.commitOne(3);
   for (const { value } of uncommitted) assert.equal(lab.log.isApplied(value), false);

@@ -9,7 +9,7 @@ import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { seededTest, seeds } from '../support/seeds.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
 import { Clerk } from './clerk.js';
-import { type WorkloadOptions, runOwnKeyWorkload } from './generic-workload.js';
+import { runOwnKeyWorkload, type WorkloadOptions } from './generic-workload.js';
 import { runRandomKeyWorkload } from './random-key-workload.js';
 import { appendSequentially } from './sequential-appends.js';
 
@@ -74,7 +74,10 @@ for (const { name, fault, unreliable } of CASES) {
           lab.run(100); // Let the store flush and the log be compacted.
           for (const id of lab.ids) {
             if (lab.isUp(id))
-              assert.ok(logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB, `${logBytes(lab, id)} bytes of log on node ${id}`);
+              assert.ok(
+                logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB,
+                `${logBytes(lab, id)} bytes of log on node ${id}`,
+              );
           }
           if (fault === 'partitioned') lab.connect(victim);
           if (fault === 'crashed') await lab.restart(victim);
@@ -150,8 +153,10 @@ const WITH_COMPACTION = {
 
 for (const [i, { name, ...options }] of RECOVERY_CASES.entries()) {
   for (const seed of seeds(5301 + i)) {
-    seededTest(`${name}: with log compaction, each append is applied once and in order, and each read returns the current value`, seed, () =>
-      runOwnKeyWorkload({ seed, ...options, ...WITH_COMPACTION }),
+    seededTest(
+      `${name}: with log compaction, each append is applied once and in order, and each read returns the current value`,
+      seed,
+      () => runOwnKeyWorkload({ seed, ...options, ...WITH_COMPACTION }),
     );
   }
 }
@@ -160,7 +165,9 @@ for (const seed of seeds(5401)) {
   const title =
     'SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B: with log compaction, 15 clients see a linearizable history';
   const faults = { unreliable: true, crash: true, partitions: true };
-  seededTest(title, seed, () => runRandomKeyWorkload({ seed, clients: 15, replicas: 7, ...faults, ...WITH_COMPACTION }));
+  seededTest(title, seed, () =>
+    runRandomKeyWorkload({ seed, clients: 15, replicas: 7, ...faults, ...WITH_COMPACTION }),
+  );
 }
 
 test('SnapshotSize3B: during 400 writes to one key, the size of every log stays bounded', async () => {

@@ -2,7 +2,7 @@
 // writes only briefly.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
 
 /** Commits one write, and returns its latency in milliseconds. */

@@ -7,7 +7,7 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../ts/proto/peer-frames.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { readFrame } from '../support/simulated/frames.js';
-import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
+import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
 
 const FOLLOWERS = 2;
@@ -36,7 +36,10 @@ function proposeAt(lab: RaftHarness, leader: number, bytes = 0): Proposal {
 for (const seed of [2601, 2602, 2603]) {
   test(`Count2B: the first election, with handshakes and the leader's initial entries, costs at most 60 messages; seed ${seed}`, async () => {
     await using lab = await RaftHarness.open({ seed, replicas: 3 });
-    lab.runUntil(() => lab.ids.some((id) => lab.isLeader(id)) && lab.countApplied(2) === 3, 'all replicas to commit the initial entries');
+    lab.runUntil(
+      () => lab.ids.some((id) => lab.isLeader(id)) && lab.countApplied(2) === 3,
+      'all replicas to commit the initial entries',
+    );
     const { messages, frames } = lab.trafficSince();
     assert.ok(frames >= messages && frames <= 60, `${frames} frames`);
   });

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
 import type { CommitAttempt } from '../support/simulated/commit-attempt.js';
-import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/raft-harness.js';
+import { QUICK_ELECTIONS, RaftHarness } from '../support/simulated/raft-harness.js';
 
 for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(

@@ -16,7 +16,13 @@ function collectEvents(watch: Watch<string, string>): string[] {
   const events: string[] = [];
   const run = async (): Promise<void> => {
     for await (const change of watch)
-      events.push(change.type === 'put' ? `${change.key}=${change.value.trim()}` : 'key' in change ? `${change.key} gone` : change.type);
+      events.push(
+        change.type === 'put'
+          ? `${change.key}=${change.value.trim()}`
+          : 'key' in change
+            ? `${change.key} gone`
+            : change.type,
+      );
   };
   run().catch((error) => events.push(error.code));
   return events;
@@ -30,40 +36,49 @@ async function cursorOf(store: ShardedHarness, watch: Watch<string, string>): Pr
 }
 
 for (const seed of seeds(1, 2)) {
-  seededTest('a watch delivers every change once and in order across splits, moves and power failures', seed, async () => {
-    await using store = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
-    const watcher = (await store.connect()).as('utf8', 'utf8');
-    const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
-    const liveEvents = collectEvents(watcher.watch({ gte: '2', lt: '8', cursor }));
-    let [rounds, isWriting] = [0, true];
-    const writing = (async () => {
-      for (; isWriting; rounds++) await Promise.all([...DIGIT_KEYS.map((key) => store.textKv.increment(key)), store.sleep(50)]);
-    })();
-    store.unreliable = true;
-    for (const key of '51937') await store.runUntilDone(store.cluster.split(key));
-    store.unreliable = false;
-    await store.crash(1, 2, 3);
-    await store.start(1, 2, 3);
-    const newNodes = [await store.addNode(), await store.addNode(), await store.addNode()];
-    for (const { id } of (await store.fetchShards()).shards) await store.runUntilDone(store.cluster.move(id, newNodes));
-    isWriting = false;
-    await store.runUntilDone(writing);
-    // The nodes that now serve the shards received their change logs in snapshots.
-    const replayedEvents = collectEvents((await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }));
-    await store.runFor(3_000);
-    const expected = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
-    for (const events of [liveEvents, replayedEvents])
-      assert.deepEqual(
-        events.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
-        expected,
+  seededTest(
+    'a watch delivers every change once and in order across splits, moves and power failures',
+    seed,
+    async () => {
+      await using store = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
+      const watcher = (await store.connect()).as('utf8', 'utf8');
+      const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
+      const liveEvents = collectEvents(watcher.watch({ gte: '2', lt: '8', cursor }));
+      let [rounds, isWriting] = [0, true];
+      const writing = (async () => {
+        for (; isWriting; rounds++)
+          await Promise.all([...DIGIT_KEYS.map((key) => store.textKv.increment(key)), store.sleep(50)]);
+      })();
+      store.unreliable = true;
+      for (const key of '51937') await store.runUntilDone(store.cluster.split(key));
+      store.unreliable = false;
+      await store.crash(1, 2, 3);
+      await store.start(1, 2, 3);
+      const newNodes = [await store.addNode(), await store.addNode(), await store.addNode()];
+      for (const { id } of (await store.fetchShards()).shards)
+        await store.runUntilDone(store.cluster.move(id, newNodes));
+      isWriting = false;
+      await store.runUntilDone(writing);
+      // The nodes that now serve the shards received their change logs in snapshots.
+      const replayedEvents = collectEvents(
+        (await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }),
       );
-  });
+      await store.runFor(3_000);
+      const expected = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
+      for (const events of [liveEvents, replayedEvents])
+        assert.deepEqual(
+          events.toSorted((a, b) => a.charCodeAt(0) - b.charCodeAt(0)),
+          expected,
+        );
+    },
+  );
 }
 
 test('a watch with initial: true misses nothing when keys change and the shard splits between its initial pages', async () => {
   await using store = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '' });
   const kv = store.textKv;
-  for (const key of DIGIT_KEYS) for (const suffix of 'abcd') await store.runUntilDone(kv.put(key + suffix, ' '.repeat(50_000)));
+  for (const key of DIGIT_KEYS)
+    for (const suffix of 'abcd') await store.runUntilDone(kv.put(key + suffix, ' '.repeat(50_000)));
   const batches = kv.watch({ initial: true }).batches()[Symbol.asyncIterator]();
   const valuesByKey = new Map<string, string[]>();
   const splits = [...'8145'];
@@ -153,7 +168,11 @@ test('a watch keeps delivering changes while the disk of any one node is stalled
     store.sim.node(id).isDiskStalled = true;
     for (const value of [`${id}a`, `${id}b`]) {
       await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => store.textKv.put(key, value))));
-      await store.runUntil(() => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)), `all changes to ${value}`, 8_000);
+      await store.runUntil(
+        () => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)),
+        `all changes to ${value}`,
+        8_000,
+      );
     }
     store.sim.node(id).isDiskStalled = false;
     await store.runFor(2_000);
@@ -175,7 +194,11 @@ test('a watch fails over from a node that is partitioned from the other nodes', 
   const events = collectEvents((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
   const write = async (value: string): Promise<void> => {
     await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => store.textKv.put(key, value))));
-    await store.runUntil(() => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)), `all changes to ${value}`, 15_000);
+    await store.runUntil(
+      () => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)),
+      `all changes to ${value}`,
+      15_000,
+    );
     await store.runFor(1_500);
   };
   for (const value of 'abc') await write(value);

@@ -5,10 +5,18 @@ import { request as httpRequest } from 'node:http';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { BackendRequest, BackendResponse } from '../../ts/server/fronts/backend.js';
-import { openBackend } from '../../ts/server/fronts/open-backend.js';
+import type { BackendRequest, BackendResponse } from '../../ts/server/backends/backend.js';
+import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
-import { BACKEND_OPTIONS, HTTP_BACKENDS, backendRunner, http, NOOP_CONNECTION_EVENTS, connectRaw, deferred } from '../support/http.js';
+import {
+  BACKEND_OPTIONS,
+  backendRunner,
+  connectRaw,
+  deferred,
+  HTTP_BACKENDS,
+  http,
+  NOOP_CONNECTION_EVENTS,
+} from '../support/http.js';
 
 test('auto selects uWebSockets.js when it can be loaded', async () => {
   const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
@@ -23,7 +31,13 @@ for (const backendKind of HTTP_BACKENDS) {
   describe(`backend ${backendKind}: HTTP`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('the handler receives the method, path, query and headers unchanged', async () => {
       const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
-        const seen = [incoming.method, incoming.path, incoming.query, incoming.header('if-match'), incoming.header('if-none-match')];
+        const seen = [
+          incoming.method,
+          incoming.path,
+          incoming.query,
+          incoming.header('if-match'),
+          incoming.header('if-none-match'),
+        ];
         response.send(201, { 'X-Test': 'a' }, JSON.stringify(seen));
       };
       await withBackend({ onRequest }, async (backend) => {
@@ -40,10 +54,13 @@ for (const backendKind of HTTP_BACKENDS) {
     });
 
     test('a path with the longest valid key, percent-encoded, is accepted', async () => {
-      await withBackend({ onRequest: (incoming, response) => response.send(200, {}, String(incoming.path.length)) }, async (backend) => {
-        const path = `/${'%41'.repeat(4_096)}`;
-        assert.equal((await http(backend.port, path)).body.toString(), String(path.length));
-      });
+      await withBackend(
+        { onRequest: (incoming, response) => response.send(200, {}, String(incoming.path.length)) },
+        async (backend) => {
+          const path = `/${'%41'.repeat(4_096)}`;
+          assert.equal((await http(backend.port, path)).body.toString(), String(path.length));
+        },
+      );
     });
 
     test('a handler can read the whole body and respond asynchronously', async () => {
@@ -203,19 +220,30 @@ for (const backendKind of HTTP_BACKENDS) {
     test('a port in use fails with ERAFT_PORT_IN_USE, a cause and a next step', async () => {
       await withBackend({}, async (backend) => {
         for (const otherKind of HTTP_BACKENDS) {
-          const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
-          await assert.rejects(openBackend(otherKind, { ...BACKEND_OPTIONS, port: backend.port }, handlers, SILENT_LOGGER), (error) => {
-            assert.ok(EraftError.is(error));
-            assert.equal(error.code, 'ERAFT_PORT_IN_USE');
-            assert.match(error.message, /why:.*\n.*do:/);
-            return true;
-          });
+          const handlers = {
+            onRequest: () => undefined,
+            checkUpgrade: () => undefined,
+            onOpen: () => NOOP_CONNECTION_EVENTS,
+          };
+          await assert.rejects(
+            openBackend(otherKind, { ...BACKEND_OPTIONS, port: backend.port }, handlers, SILENT_LOGGER),
+            (error) => {
+              assert.ok(EraftError.is(error));
+              assert.equal(error.code, 'ERAFT_PORT_IN_USE');
+              assert.match(error.message, /why:.*\n.*do:/);
+              return true;
+            },
+          );
         }
       });
     });
 
     test('listening on an address of another machine fails with ERAFT_IO', async () => {
-      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
+      const handlers = {
+        onRequest: () => undefined,
+        checkUpgrade: () => undefined,
+        onOpen: () => NOOP_CONNECTION_EVENTS,
+      };
       const options = { ...BACKEND_OPTIONS, host: '192.0.2.1' };
       await assert.rejects(openBackend(backendKind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
     });

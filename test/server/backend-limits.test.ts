@@ -4,11 +4,11 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { HttpBackend, BackendOptions, BackendRequest, BackendResponse } from '../../ts/server/fronts/backend.js';
-import { openBackend } from '../../ts/server/fronts/open-backend.js';
+import type { BackendOptions, BackendRequest, BackendResponse, HttpBackend } from '../../ts/server/backends/backend.js';
+import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { HttpProblem } from '../../ts/server/http/problem.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
-import { BACKEND_OPTIONS, HTTP_BACKENDS, http, TestWebSocket, connectRaw, deferred } from '../support/http.js';
+import { BACKEND_OPTIONS, connectRaw, deferred, HTTP_BACKENDS, http, TestWebSocket } from '../support/http.js';
 
 type RequestHandler = (request: BackendRequest, response: BackendResponse) => void;
 
@@ -69,7 +69,8 @@ for (const backendKind of HTTP_BACKENDS) {
       };
       return withBackend(echo, async (backend) => {
         const socket = await connectRaw(backend.port);
-        const upgradeHeaders = 'Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA';
+        const upgradeHeaders =
+          'Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA';
         socket.write(`PUT /a HTTP/1.1\r\nHost: a\r\n${upgradeHeaders}\r\nContent-Length: 6\r\n\r\nfir`);
         socket.write('st1');
         assert.match(await readUntil(socket, /\.$/), /^HTTP\/1.1 200 [\s\S]*\/a first1\.$/);
@@ -87,7 +88,8 @@ for (const backendKind of HTTP_BACKENDS) {
           ({ path }, response) => void setImmediate(() => response.send(200, {}, path)),
           async (backend) => {
             const socket = await connectRaw(backend.port);
-            const get = (path: string, extraHeaders = ''): string => `GET ${path} HTTP/1.1\r\nHost: a\r\n${extraHeaders}\r\n`;
+            const get = (path: string, extraHeaders = ''): string =>
+              `GET ${path} HTTP/1.1\r\nHost: a\r\n${extraHeaders}\r\n`;
             socket.write(get('/a') + get('/b', 'Connection: Upgrade\r\nUpgrade: h2c\r\n'));
             await readUntil(socket, /\/b$/);
             socket.write(get('/c'));
@@ -97,19 +99,22 @@ for (const backendKind of HTTP_BACKENDS) {
         ),
     );
 
-    test('a rejected WebSocket upgrade frees its connection slot', { skip: backendKind !== 'ws' && 'applies to ws only' }, () =>
-      withBackend(
-        RESPOND_OK,
-        async ({ port }) => {
-          for (let i = 0; i < 20; i++) {
-            const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined);
-            socket.write('GET /other HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n');
-            await readUntil(socket, /404/);
-            socket.end('x').resume();
-          }
-        },
-        { socketsMax: 8 },
-      ),
+    test(
+      'a rejected WebSocket upgrade frees its connection slot',
+      { skip: backendKind !== 'ws' && 'applies to ws only' },
+      () =>
+        withBackend(
+          RESPOND_OK,
+          async ({ port }) => {
+            for (let i = 0; i < 20; i++) {
+              const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => undefined);
+              socket.write('GET /other HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n');
+              await readUntil(socket, /404/);
+              socket.end('x').resume();
+            }
+          },
+          { socketsMax: 8 },
+        ),
     );
 
     test('a request with two different Content-Length headers gets 400', () =>

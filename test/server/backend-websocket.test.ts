@@ -2,10 +2,17 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { ConnectionEvents, HttpBackend, BackendSocket } from '../../ts/server/fronts/backend.js';
-import { openBackend } from '../../ts/server/fronts/open-backend.js';
+import type { BackendSocket, ConnectionEvents, HttpBackend } from '../../ts/server/backends/backend.js';
+import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
-import { BACKEND_OPTIONS, HTTP_BACKENDS, backendRunner, TestWebSocket, NOOP_CONNECTION_EVENTS, deferred } from '../support/http.js';
+import {
+  BACKEND_OPTIONS,
+  backendRunner,
+  deferred,
+  HTTP_BACKENDS,
+  NOOP_CONNECTION_EVENTS,
+  TestWebSocket,
+} from '../support/http.js';
 
 for (const backendKind of HTTP_BACKENDS) {
   const withBackend = backendRunner(backendKind);
@@ -157,7 +164,11 @@ for (const backendKind of HTTP_BACKENDS) {
         assert.equal((await client.next()).toString(), 'last words');
         assert.deepEqual(await client.closed(), { code: 1008, reason: 'because' });
         const connection = await closed.promise;
-        assert.equal(connection.send([Buffer.alloc(1)]), true, 'a send on a closed connection must not report a slow reader');
+        assert.equal(
+          connection.send([Buffer.alloc(1)]),
+          true,
+          'a send on a closed connection must not report a slow reader',
+        );
         assert.equal(connection.bufferedBytes, 0);
         connection.pause();
         connection.resume();
@@ -167,7 +178,11 @@ for (const backendKind of HTTP_BACKENDS) {
     });
 
     test('closing the backend ends every connection, is idempotent and frees the port', async () => {
-      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
+      const handlers = {
+        onRequest: () => undefined,
+        checkUpgrade: () => undefined,
+        onOpen: () => NOOP_CONNECTION_EVENTS,
+      };
       const backend = await openBackend(backendKind, BACKEND_OPTIONS, handlers, SILENT_LOGGER);
       const client = await TestWebSocket.open(backend.port);
       const { port } = backend;

@@ -55,7 +55,9 @@ for (const backend of HTTP_BACKENDS) {
     test('listening on a port that is in use fails with ERAFT_PORT_IN_USE', () =>
       withServedNode(backend, async ({ server }) => {
         for (const otherBackend of HTTP_BACKENDS) {
-          await assert.rejects(Server.listen({ server: otherBackend, port: server.port }), { code: 'ERAFT_PORT_IN_USE' });
+          await assert.rejects(Server.listen({ server: otherBackend, port: server.port }), {
+            code: 'ERAFT_PORT_IN_USE',
+          });
         }
       }));
   });

@@ -6,9 +6,9 @@ import { KiB, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
-import { ConnectionHub } from '../../ts/server/connection-hub.js';
-import type { BackendSocket } from '../../ts/server/fronts/backend.js';
+import type { BackendSocket } from '../../ts/server/backends/backend.js';
 import { DEFAULT_SERVER_LIMITS, Server } from '../../ts/server/server.js';
+import { ConnectionHub } from '../../ts/server/websocket/connection-hub.js';
 import { FakeNode, HELLO, writeFrame } from './fake-node.js';
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
-import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
+import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { ITEM_OVERHEAD_BYTES } from '../../ts/server/request-memory.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { HTTP_BACKENDS, http, TestWebSocket, connectRaw } from '../support/http.js';
+import { connectRaw, HTTP_BACKENDS, http, TestWebSocket } from '../support/http.js';
 import { CLUSTER_ID, FakeNode, HELLO, writeFrame } from './fake-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -181,7 +181,10 @@ for (const backend of HTTP_BACKENDS) {
         await node.waitForPending(3);
         client.ws.terminate();
       });
-      const limits = { bytesInFlightMax: 8 * MiB, bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100 };
+      const limits = {
+        bytesInFlightMax: 8 * MiB,
+        bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100,
+      };
       await withServer(limits, async (server, node) => {
         const first = await connectWithHandshake(server);
         const other = await connectWithHandshake(server);
@@ -212,8 +215,14 @@ for (const backend of HTTP_BACKENDS) {
 
     test('a request with a foreign Origin or Host header gets 403', async () => {
       await withServer({}, async (server) => {
-        assert.equal(await TestWebSocket.rejectedUpgradeStatus(server.port, '/v1/ws', { Origin: 'http://evil.example' }), 403);
-        assert.equal(await TestWebSocket.rejectedUpgradeStatus(server.port, '/v1/ws', { Host: 'rebound.example' }), 403);
+        assert.equal(
+          await TestWebSocket.rejectedUpgradeStatus(server.port, '/v1/ws', { Origin: 'http://evil.example' }),
+          403,
+        );
+        assert.equal(
+          await TestWebSocket.rejectedUpgradeStatus(server.port, '/v1/ws', { Host: 'rebound.example' }),
+          403,
+        );
         assert.equal((await http(server.port, '/v1/kv/a', { headers: { Origin: 'null' } })).status, 403);
       });
     });
@@ -294,7 +303,11 @@ for (const backend of HTTP_BACKENDS) {
 
     test('shutdown closes each connection as soon as it has no requests in flight', async () => {
       await withServer({ drainMs: 60_000 }, async (server, node) => {
-        const [slow, idle, busy] = [await connectWithHandshake(server), await connectWithHandshake(server), await connectWithHandshake(server)];
+        const [slow, idle, busy] = [
+          await connectWithHandshake(server),
+          await connectWithHandshake(server),
+          await connectWithHandshake(server),
+        ];
         slow.send(writeFrame(1));
         await node.waitForPending(1);
         busy.send(writeFrame(1));

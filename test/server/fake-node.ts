@@ -4,11 +4,17 @@ import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/access/access-control.js';
-import { AuditLog } from '../../ts/kv/access/audit.js';
+import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/auth/access-control.js';
+import { AuditLog } from '../../ts/kv/auth/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/connection-frames.js';
-import { FRAME, type FrameHeader, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
-import type { MetricsSnapshot, Requester, LeaderInfo, ServedNode, ServedService } from '../../ts/server/node-interface.js';
+import { encodeFrame, FRAME, type FrameHeader, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
+import type {
+  LeaderInfo,
+  MetricsSnapshot,
+  Requester,
+  ServedNode,
+  ServedService,
+} from '../../ts/server/node-interface.js';
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
@@ -49,7 +55,8 @@ export class FakeNode implements ServedNode, ServedService {
     const header = readFrameHeader(frame);
     if (header.kind === FRAME.hello) this.#handleHello(frame, requester);
     else if (header.kind <= FRAME.closeReadSnapshot) this.#handleRequest(header, requester);
-    else requester.reply(encodeError(new EraftError('ERAFT_BAD_REQUEST', 'unknown kind'), header.group, header.request));
+    else
+      requester.reply(encodeError(new EraftError('ERAFT_BAD_REQUEST', 'unknown kind'), header.group, header.request));
   }
 
   #handleRequest(header: FrameHeader, requester: Requester): void {

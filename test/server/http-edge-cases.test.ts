@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { HTTP_BACKENDS, http, httpJson, connectRaw } from '../support/http.js';
+import { connectRaw, HTTP_BACKENDS, http, httpJson } from '../support/http.js';
 import { withServedNode } from '../support/served-node.js';
 
 const assertGolden = goldenFile(import.meta.url);

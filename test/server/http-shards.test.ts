@@ -38,7 +38,11 @@ for (const backend of HTTP_BACKENDS) {
           [binary, null],
         ];
         assert.deepEqual(bounds(split), threeRanges);
-        assert.deepEqual(bounds(await post('op=split&key=a%2Fb')), threeRanges, 'repeating a split must change nothing');
+        assert.deepEqual(
+          bounds(await post('op=split&key=a%2Fb')),
+          threeRanges,
+          'repeating a split must change nothing',
+        );
         const id = split.shards[1]?.id;
         const moved = await post(`op=move&id=${id}&nodes=1`);
         const { nodes, pinned } = moved.shards[1] ?? {};

@@ -77,7 +77,11 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
         const withCursor = async (query: string, positions: string) =>
           (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${positions}` })).status;
-        assert.equal(await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'), 400, 'the cursor extends beyond the watched range');
+        assert.equal(
+          await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'),
+          400,
+          'the cursor extends beyond the watched range',
+        );
         assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));

@@ -70,7 +70,10 @@ for (const backend of HTTP_BACKENDS) {
         const first = await put({ 'If-None-Match': '*' }, 'one');
         assert.equal(first.status, 200);
         const duplicate = await put({ 'If-None-Match': '*' }, 'two');
-        assert.deepEqual([duplicate.status, duplicate.json.code, duplicate.json.outcome], [412, 'CONDITION_FAILED', 'not-applied']);
+        assert.deepEqual(
+          [duplicate.status, duplicate.json.code, duplicate.json.outcome],
+          [412, 'CONDITION_FAILED', 'not-applied'],
+        );
         assert.equal(duplicate.headers.etag, first.headers.etag);
         const current = { key: 'k', value: 'one', revision: first.json.revision };
         assert.deepEqual(duplicate.json.failed, [{ index: 0, current }]);
@@ -95,7 +98,10 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await post('/v1/kv/n?op=increment', '41\n')).json.value, 42);
         assert.equal((await post('/v1/kv/n?op=increment', '-50')).json.value, -8);
         const source = await post('/v1/kv/log?op=increment');
-        assert.deepEqual([source.status, source.json.code, source.json.outcome], [409, 'ERAFT_NOT_A_NUMBER', 'not-applied']);
+        assert.deepEqual(
+          [source.status, source.json.code, source.json.outcome],
+          [409, 'ERAFT_NOT_A_NUMBER', 'not-applied'],
+        );
         assert.equal((await post('/v1/kv/n?op=increment', '1.5')).status, 400);
         assert.equal((await post('/v1/kv/n?op=double')).status, 400);
       }));
@@ -150,7 +156,10 @@ for (const backend of HTTP_BACKENDS) {
           [{ ops: [{ increment: 'a', by: 1.5 }] }, 'fractional increment'],
         ] as const) {
           const invalid = await transact(body);
-          assert.deepEqual([invalid.status, invalid.json.code, invalid.json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied']);
+          assert.deepEqual(
+            [invalid.status, invalid.json.code, invalid.json.outcome],
+            [400, 'ERAFT_BAD_REQUEST', 'not-applied'],
+          );
           assertGolden(`transaction: ${label}`, invalid.json.message.replace(jsonSyntaxError('{'), '<syntax error>'));
         }
       }));
@@ -286,7 +295,8 @@ for (const backend of HTTP_BACKENDS) {
             Array.from({ length: 40 }, () => http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })),
           );
           const statuses = new Set(responses.map((response) => response.status));
-          for (const response of responses) assert.ok(response.status === 200 || response.headers['retry-after'] === '1');
+          for (const response of responses)
+            assert.ok(response.status === 200 || response.headers['retry-after'] === '1');
           assert.deepEqual([...statuses].sort(), [200, 429]);
         },
         { httpRequestsMax: 2 },

@@ -9,7 +9,10 @@ import { FakeCluster } from '../support/client/fake-cluster.js';
 
 function setUp(): { cluster: FakeCluster; writer: IdempotentWriter } {
   const cluster = new FakeCluster();
-  return { cluster, writer: new IdempotentWriter({ handle: (frame, requester) => requester.reply(cluster.handle(frame)) }) };
+  return {
+    cluster,
+    writer: new IdempotentWriter({ handle: (frame, requester) => requester.reply(cluster.handle(frame)) }),
+  };
 }
 
 async function increment(writer: IdempotentWriter, idempotencyKey: string, key = 'k'): Promise<unknown> {

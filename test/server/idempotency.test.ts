@@ -44,7 +44,8 @@ for (const backend of HTTP_BACKENDS) {
       withServedNode(backend, async ({ server: { port } }) => {
         const sessionId = await session(port);
         const duplicates = await Promise.all(Array.from({ length: 10 }, () => increment(port, `${sessionId}-1`)));
-        for (const duplicate of duplicates) assert.deepEqual([duplicate.status, duplicate.json], [200, duplicates[0]?.json]);
+        for (const duplicate of duplicates)
+          assert.deepEqual([duplicate.status, duplicate.json], [200, duplicates[0]?.json]);
         assert.equal(duplicates[0]?.json.value, 5);
         assert.equal((await increment(port, `"${sessionId}-2"`)).json.value, 10);
         assert.equal((await increment(port, `${sessionId}-1`)).json.value, 5);

@@ -11,20 +11,35 @@ const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
   ['the web console at an IPv4 address', true, originHeaders('http://10.0.0.1:2460')],
   ['the web console at an IPv6 address', true, originHeaders('http://[::1]:2460')],
   ['the web console at the advertised host name', true, originHeaders('http://db1:2460')],
-  ['the web console behind an HTTPS proxy', true, { ...originHeaders('https://db.example', 'db1:2460'), ...fetchMetadata('same-origin') }],
+  [
+    'the web console behind an HTTPS proxy',
+    true,
+    { ...originHeaders('https://db.example', 'db1:2460'), ...fetchMetadata('same-origin') },
+  ],
   ['a link from another site', true, fetchMetadata('cross-site', 'document')],
-  ['a form on another site', false, { ...originHeaders('https://evil.example', 'db1:2460'), ...fetchMetadata('cross-site', 'document') }],
+  [
+    'a form on another site',
+    false,
+    { ...originHeaders('https://evil.example', 'db1:2460'), ...fetchMetadata('cross-site', 'document') },
+  ],
   ['a page on another port', false, originHeaders('http://10.0.0.1:3000', '10.0.0.1:2460')],
   ['a sandboxed page', false, originHeaders('null', '10.0.0.1:2460')],
   ['a DNS-rebinding page', false, originHeaders('http://evil.example:2460')],
   ['a DNS-rebinding page on HTTPS', false, originHeaders('https://evil.example:2460')],
-  ['a forged HTTP page that targets an HTTPS node', false, { ...originHeaders('http://db1:2460'), ...fetchMetadata('cross-site', 'document') }],
+  [
+    'a forged HTTP page that targets an HTTPS node',
+    false,
+    { ...originHeaders('http://db1:2460'), ...fetchMetadata('cross-site', 'document') },
+  ],
   ['a script tag', false, fetchMetadata('same-site', 'script')],
   ['a WebSocket from any page', false, { ...originHeaders('http://db1:2460'), upgrade: 'websocket' }],
 ];
 
 for (const [description, isAllowed, headers] of CASES) {
   test(`a request from ${description} is ${isAllowed ? 'allowed' : 'rejected'} on a non-loopback listener`, () => {
-    assert.equal(checkOrigin({ header: (name) => headers[name] ?? '' }, false, () => 'db1:2460') === undefined, isAllowed);
+    assert.equal(
+      checkOrigin({ header: (name) => headers[name] ?? '' }, false, () => 'db1:2460') === undefined,
+      isAllowed,
+    );
   });
 }

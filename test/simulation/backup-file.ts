@@ -24,7 +24,11 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   let nextStartKey = '';
   for (let offset = 0; offset === 0 || nextStartKey !== ''; ) {
     const { start, end } = readKeyRange(file, offset);
-    assert.equal(start, nextStartKey, `the snapshot at byte ${offset} does not start where the previous key range ended`);
+    assert.equal(
+      start,
+      nextStartKey,
+      `the snapshot at byte ${offset} does not start where the previous key range ended`,
+    );
     offset = readSnapshotFile(file, offset, entries);
     nextStartKey = end;
     if (nextStartKey === '') assert.equal(file.length, offset);

@@ -1,21 +1,21 @@
 // The simulated network between clients and nodes. A WebSocket delivers whole messages in order. An HTTP connection
 // carries one request.
-import type { Dial, MessageSocket } from '../../ts/client/network/node-socket.js';
-import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
+import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
+import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table-reader.js';
-import type { ConnectionEvents, BackendSocket } from '../../ts/server/fronts/backend.js';
-import { FrameInbox, INBOX_FULL } from '../../ts/server/fronts/inbox.js';
-import type { RequestMemory } from '../../ts/server/request-memory.js';
+import type { BackendSocket, ConnectionEvents } from '../../ts/server/backends/backend.js';
+import { FrameInbox, INBOX_FULL } from '../../ts/server/backends/inbox.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
+import type { RequestMemory } from '../../ts/server/request-memory.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
-import { SimulatedListeners } from './listeners.js';
+import { type ConnectionOptions, SimulatedConnection } from './connection.js';
 import { HttpExchange, type HttpNetwork, type HttpRequest, type HttpResponse } from './http-exchange.js';
-import { clientAddressOf, type SimulatedNode } from './node.js';
 import type { InvariantChecker } from './invariant-checker.js';
-import { SimulatedConnection, type ConnectionOptions } from './connection.js';
+import { SimulatedListeners } from './listeners.js';
+import { clientAddressOf, type SimulatedNode } from './node.js';
 
 export interface ClientNetworkOptions {
   readonly time: VirtualTime;
@@ -72,14 +72,20 @@ export class ClientNetwork {
     request: HttpRequest,
     done: (response: HttpResponse | null) => void,
   ): () => void {
-    const connection = new HttpExchange(this.#httpNetwork, this.#connectionOptions(client.id, client.clock, address), request, done);
+    const connection = new HttpExchange(
+      this.#httpNetwork,
+      this.#connectionOptions(client.id, client.clock, address),
+      request,
+      done,
+    );
     this.#connections.add(connection);
     return () => connection.abort();
   }
 
   #connectionOptions(client: number, clientClock: ProcessClock, address: string): ConnectionOptions {
     const { time, latencyMs, nodes } = this.options;
-    const node = nodes().find(({ machineId }) => clientAddressOf(machineId) === address) ?? this.#lastNodeByAddress.get(address);
+    const node =
+      nodes().find(({ machineId }) => clientAddressOf(machineId) === address) ?? this.#lastNodeByAddress.get(address);
     if (node === undefined) throw new Error(`no node has ever listened at ${address}`);
     this.#lastNodeByAddress.set(address, node);
     const isPartitioned = (clientId: number, nodeId: number): boolean => this.isPartitioned(clientId, nodeId);
@@ -101,7 +107,8 @@ export class ClientNetwork {
   /** Resets the connections to earlier processes on the node's machine. */
   onNodeStarted(node: SimulatedNode): void {
     this.#lastNodeByAddress.set(clientAddressOf(node.machineId), node);
-    for (const connection of [...this.#connections]) if (connection.node.machineId === node.machineId) connection.breakIfRestarted(node);
+    for (const connection of [...this.#connections])
+      if (connection.node.machineId === node.machineId) connection.breakIfRestarted(node);
   }
 
   /** Closes the listeners of a node that is shutting down gracefully, after it has sent its last responses. */
@@ -130,7 +137,8 @@ export class ClientNetwork {
 
   /** Breaks all connections of a client. */
   resetClient(client: number): void {
-    for (const connection of [...this.#connections]) if (connection.client === client) connection.break('reset by peer');
+    for (const connection of [...this.#connections])
+      if (connection.client === client) connection.break('reset by peer');
   }
 
   unregister(connection: SimulatedConnection): void {
@@ -237,11 +245,17 @@ class ServerEnd implements BackendSocket {
   #events: ConnectionEvents | null = null;
   #paused = false;
 
-  constructor(connection: SimulatedWebSocket, { pausedBytesMax, bufferedBytesMax }: ServerLimits, requestMemory: RequestMemory) {
+  constructor(
+    connection: SimulatedWebSocket,
+    { pausedBytesMax, bufferedBytesMax }: ServerLimits,
+    requestMemory: RequestMemory,
+  ) {
     this.#connection = connection;
     this.#bufferedBytesMax = bufferedBytesMax;
     this.remote = `client ${connection.client}`;
-    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary) => this.#events?.onFrame(bytes, binary));
+    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary) =>
+      this.#events?.onFrame(bytes, binary),
+    );
   }
 
   attach(events: ConnectionEvents): void {

@@ -3,7 +3,7 @@
 import type { KvNode, KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
-import { SimulatedNode, type NodeObserver, type NodeEnvironment } from './node.js';
+import { type NodeEnvironment, type NodeObserver, SimulatedNode } from './node.js';
 
 const MiB = 1024 * 1024;
 const SMALL_STORAGE = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB, memtableBytes: 4 * MiB };

@@ -46,7 +46,8 @@ export abstract class SimulatedConnection {
    * Breaks the connection if the process that accepted it is not that of `currentNode`, which now runs on the machine.
    */
   breakIfRestarted(currentNode: SimulatedNode): void {
-    if (this.serverClock !== null && this.serverClock !== currentNode.clock) this.toClient(() => this.break('reset by peer'));
+    if (this.serverClock !== null && this.serverClock !== currentNode.clock)
+      this.toClient(() => this.break('reset by peer'));
   }
 
   /** Connects to the node, and runs `accept` in its current process. Breaks the connection if the node is down. */

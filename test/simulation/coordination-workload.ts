@@ -9,10 +9,10 @@ import { COMMAND } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
-import type { AppliedCommand } from './outcome-resolver.js';
-import type { RunOptions } from './options.js';
-import type { TimeStepper } from './time-stepper.js';
 import { Violation } from './invariant-checker.js';
+import type { RunOptions } from './options.js';
+import type { AppliedCommand } from './outcome-resolver.js';
+import type { TimeStepper } from './time-stepper.js';
 import type { Store } from './workload.js';
 
 /**
@@ -123,7 +123,8 @@ export class CoordinationWorkload {
           .map((put) => ({ put, value: `${prng.below(1e6)}` })),
       );
     else if (prng.chance(0.2)) await store.touch(key, prng.chance(0.8) ? ttlMs : null);
-    else if (prng.chance(0.6)) await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
+    else if (prng.chance(0.6))
+      await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
     const { revision: neighborRevision } = await store.put(key + NEIGHBOR_SUFFIX, '');
     const entry = await store.getEntry(key);
     if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
@@ -140,7 +141,10 @@ export class CoordinationWorkload {
     if (previousLock !== undefined && previousLock.token >= lock.token)
       throw new Violation('OneHolder', `token ${lock.token} was granted after token ${previousLock.token}`);
     if (previousLock?.lost.aborted === false && clocksAgree)
-      throw new Violation('OneHolder', `token ${lock.token} was granted while the holder of token ${previousLock.token} still relied on the lock`);
+      throw new Violation(
+        'OneHolder',
+        `token ${lock.token} was granted while the holder of token ${previousLock.token} still relied on the lock`,
+      );
     await work();
     await lock.release();
   }
@@ -154,8 +158,10 @@ export class CoordinationWorkload {
     do {
       for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
         for (const change of batch.changes) {
-          if (change.type === 'reset') throw new Violation('WatchStory', 'a watcher received a reset instead of its changes');
-          if ('key' in change) recordChange(changesByKey, change.key, change.revision, 'value' in change ? change.value : 'gone');
+          if (change.type === 'reset')
+            throw new Violation('WatchStory', 'a watcher received a reset instead of its changes');
+          if ('key' in change)
+            recordChange(changesByKey, change.key, change.revision, 'value' in change ? change.value : 'gone');
         }
         ({ cursor } = batch);
         if (this.#prng.chance(0.05)) break;
@@ -171,7 +177,10 @@ export class CoordinationWorkload {
   #checkAgainstLog(): boolean {
     const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(this.#deps.appliedCommands());
     for (const { key, foundRevision, neighborRevision } of this.#reads) {
-      const [time = 0, expiresAt = 0] = [putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`), expiryTimes.get(`${key} ${foundRevision}`)];
+      const [time = 0, expiresAt = 0] = [
+        putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`),
+        expiryTimes.get(`${key} ${foundRevision}`),
+      ];
       if (expiresAt <= time)
         throw new Violation(
           'ExpiredUnseen',
@@ -185,7 +194,9 @@ export class CoordinationWorkload {
     }
     const isUpToDate = (received: ChangesByKey, key: string): boolean =>
       received.has(key) ? (changesByKey.get(key) ?? '').endsWith(received.get(key) ?? '') : !liveKeys.has(key);
-    const allUpToDate = [...this.#activeWatches.values()].every((received) => KEYS.every((key) => isUpToDate(received, key)));
+    const allUpToDate = [...this.#activeWatches.values()].every((received) =>
+      KEYS.every((key) => isUpToDate(received, key)),
+    );
     return allUpToDate && [...liveKeys.values()].every(({ expiresAt }) => expiresAt === Number.POSITIVE_INFINITY);
   }
 }
@@ -219,7 +230,8 @@ function replayLog(log: readonly AppliedCommand[]) {
       putTimes.set(`${key} ${revision}`, time);
       setExpiry(revision);
       recordChange(changesByKey, key, revision, Buffer.from(value).toString());
-    } else if (kind === COMMAND.touch && existing !== undefined && existing.expiresAt > time) setExpiry(existing.revision);
+    } else if (kind === COMMAND.touch && existing !== undefined && existing.expiresAt > time)
+      setExpiry(existing.revision);
     else if (kind === COMMAND.expire && existing !== undefined && existing.expiresAt <= time) {
       liveKeys.delete(key);
       recordChange(changesByKey, key, revision, 'gone');

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from './faults/context.js';
-import { drawOptions, applySettings } from './options.js';
+import { applySettings, drawOptions } from './options.js';
 import { runSeed } from './run-seed.js';
 import { Simulation } from './simulation.js';
 

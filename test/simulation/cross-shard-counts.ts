@@ -1,10 +1,10 @@
 // Counts the cross-shard operations of a run, to show that the simulator exercises them.
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import type { AppliedCommand } from './outcome-resolver.js';
 import { isBackup } from './http-requests.js';
-import { isCrossShard } from './txn-lock-model.js';
 import type { Input } from './linearizability/history.js';
 import { keysOf } from './linearizability/tasks.js';
+import type { AppliedCommand } from './outcome-resolver.js';
+import { isCrossShard } from './txn-lock-model.js';
 
 export const CROSS_SHARD_KINDS = [
   'transactions',
@@ -24,7 +24,12 @@ export function addCount(counts: CrossShardCounts, kind: CrossShardKind, amount 
 }
 
 /** Counts a successful call if its keys are in more than one shard. */
-export function countCall(counts: CrossShardCounts, input: Input, isHttp: boolean, groupOf: (key: string) => number): void {
+export function countCall(
+  counts: CrossShardCounts,
+  input: Input,
+  isHttp: boolean,
+  groupOf: (key: string) => number,
+): void {
   const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
   if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;
   if (input.op === 'transact') addCount(counts, isHttp ? 'transactions over HTTP' : 'transactions');

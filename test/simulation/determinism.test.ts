@@ -22,7 +22,11 @@ test('a seed produces the same trace in any process, and different seeds produce
   const inProcess: unknown[][] = [];
   for (const seed of SEEDS) {
     inProcess.push(fingerprint(await runSeed(drawOptions(seed))));
-    assert.deepEqual(fingerprint(await runSeed(drawOptions(seed))), inProcess.at(-1), `the second run of seed ${seed} differs from the first`);
+    assert.deepEqual(
+      fingerprint(await runSeed(drawOptions(seed))),
+      inProcess.at(-1),
+      `the second run of seed ${seed} differs from the first`,
+    );
   }
   const inWorkers = new Map<number, unknown[]>();
   const remainingSeeds = [...SEEDS];

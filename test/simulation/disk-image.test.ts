@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { DiskImage, type HardState, type EntryHeader, type RecoveredLog } from './disk-image.js';
+import { DiskImage, type EntryHeader, type HardState, type RecoveredLog } from './disk-image.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -40,7 +40,8 @@ test('recovering the durable state plus any prefix of the pending writes is acce
     [[1, 2], hardState(2, 3)],
     [[1, 2, 2], hardState(2, 3)],
   ];
-  for (const [entries, vote] of legal) assert.equal(createImage().checkAndRestart(recoveredState(entries, vote)), '', entries.join());
+  for (const [entries, vote] of legal)
+    assert.equal(createImage().checkAndRestart(recoveredState(entries, vote)), '', entries.join());
 });
 
 test('recovering with a lost entry, a lost vote or an entry that was never written is rejected', () => {
@@ -89,7 +90,11 @@ test('a corrupt log may recover to a snapshot only if its installation had start
   const snapshot = [header(1, 1), header(2, 2), header(3, 2), header(4, 2), header(5, 2)];
   const disk = createImage();
   disk.markDurable(2, 2);
-  assert.notEqual(disk.afterSalvage(repairedState).checkAndRestart(repairedState), '', 'no snapshot installation has started yet');
+  assert.notEqual(
+    disk.afterSalvage(repairedState).checkAndRestart(repairedState),
+    '',
+    'no snapshot installation has started yet',
+  );
   disk.beginInstall(snapshot);
   assert.equal(disk.afterSalvage(repairedState).checkAndRestart(repairedState), '');
 });

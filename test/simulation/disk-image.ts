@@ -50,7 +50,8 @@ const EMPTY_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
 /** Parses the headers of the records in `slab[start..end)`. See docs/log-format.md. */
 export function readEntryHeaders(slab: Uint8Array, start: number, end: number): EntryHeader[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
-  const u64 = (offset: number): number => view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
+  const u64 = (offset: number): number =>
+    view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
   const headers: EntryHeader[] = [];
   for (let offset = start; offset < end; ) {
     const kind = view.getUint8(offset + 9);
@@ -82,7 +83,8 @@ const SEQUENCE_OFFSET = 32;
 /** Returns the ids of the batches in these records that belong to a session. Reads them at fixed offsets. */
 export function readBatchIds(slab: Uint8Array, start: number, end: number): string[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
-  const u64 = (offset: number): number => view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
+  const u64 = (offset: number): number =>
+    view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
   const batches: string[] = [];
   for (let offset = start; offset < end; ) {
     const next = offset + RECORD_HEADER_BYTES + Math.ceil(view.getUint32(offset + 4, true) / 8) * 8;
@@ -230,7 +232,12 @@ export class DiskImage {
    * @returns A description of the mismatch, or '' if there is none.
    */
   checkAndRestart(recovered: RecoveredLog): string {
-    const error = this.checkDurableState(recovered.term, recovered.vote, recovered.lastIndex, termOf(recovered, recovered.lastIndex));
+    const error = this.checkDurableState(
+      recovered.term,
+      recovered.vote,
+      recovered.lastIndex,
+      termOf(recovered, recovered.lastIndex),
+    );
     this.durableHardState = { term: recovered.term, vote: recovered.vote, commit: recovered.commit };
     this.durable = this.#findLogEndingAt(recovered.lastIndex, termOf(recovered, recovered.lastIndex)) ?? this.durable;
     this.#pending.length = 0;
@@ -238,7 +245,9 @@ export class DiskImage {
     this.log = [...this.durable];
     this.hardState = this.durableHardState;
     if (error !== '') return error;
-    const mismatch = this.log.find(({ index, term }) => index > recovered.compactedIndex && termOf(recovered, index) !== term);
+    const mismatch = this.log.find(
+      ({ index, term }) => index > recovered.compactedIndex && termOf(recovered, index) !== term,
+    );
     if (mismatch === undefined) return '';
     return `entry ${mismatch.index} has term ${termOf(recovered, mismatch.index)}, but was written with term ${mismatch.term}`;
   }

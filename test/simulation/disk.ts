@@ -1,13 +1,13 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
-import { Incarnations } from '../../ts/host/members/incarnations.js';
+import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
 import {
   copyMemoryDisk,
-  injectStoreFailures,
-  deleteMemoryDisk,
-  setMemoryDiskCapacity,
-  readMemoryDiskMembership,
   corruptMemoryDisk,
+  deleteMemoryDisk,
+  injectStoreFailures,
+  readMemoryDiskMembership,
   type Storage,
+  setMemoryDiskCapacity,
 } from '../../ts/storage/index.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 
@@ -68,7 +68,9 @@ export abstract class SimulatedDisk {
     this.#uid = identity.uid;
     this.#incarnations.push(incarnations.current);
     const savedNotes = new TextDecoder().decode(incarnations.membershipRecord());
-    const rollbackRecorded = this.#lostIncarnations.length === 0 || this.#lostIncarnations.some((incarnation) => savedNotes.includes(incarnation));
+    const rollbackRecorded =
+      this.#lostIncarnations.length === 0 ||
+      this.#lostIncarnations.some((incarnation) => savedNotes.includes(incarnation));
     this.hasUndetectedRollback = !rollbackRecorded && !isCorrupt;
     this.tracker.onOpened(groups, foundBitRot);
   }
@@ -111,7 +113,10 @@ export abstract class SimulatedDisk {
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
   #lastKnownIncarnation(id: number, uid: string): string {
     const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memoryName);
-    const incarnations = new Incarnations({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
+    const incarnations = new Incarnations(
+      { current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined },
+      '',
+    );
     return incarnations.incarnationsOf(id, uid).at(-1) ?? '';
   }
 

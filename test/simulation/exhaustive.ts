@@ -1,6 +1,6 @@
 // A brute-force linearizability checker that tries every order and every unreported revision. It is the oracle for the
 // real checker, with which it shares only the history types. It has its own model of the store.
-import type { Change, Condition, Input, Operation, Output, ObservedEntry } from './linearizability/index.js';
+import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
 
@@ -49,7 +49,11 @@ function transact(store: Store, input: Input & { op: 'transact' }, revision: num
   return { store: after, output: { revision } };
 }
 
-function applyChange(store: Map<string, { value: string; revision: number }>, change: Change, revision: number): boolean {
+function applyChange(
+  store: Map<string, { value: string; revision: number }>,
+  change: Change,
+  revision: number,
+): boolean {
   if ('put' in change) store.set(change.put, { value: change.value, revision });
   else if ('append' in change) {
     store.set(change.append, { value: `${store.get(change.append)?.value ?? ''}${change.value}`, revision });
@@ -90,7 +94,12 @@ export function isLinearizable(history: readonly Operation[]): boolean {
  *
  * @param knownRevisions - All revisions that appear in the history's inputs and outputs.
  */
-function hasOrder(remaining: readonly Operation[], store: Store, lastRevision: number, knownRevisions: ReadonlySet<number>): boolean {
+function hasOrder(
+  remaining: readonly Operation[],
+  store: Store,
+  lastRevision: number,
+  knownRevisions: ReadonlySet<number>,
+): boolean {
   const completed = remaining.filter((op) => typeof op.outcome !== 'string');
   if (completed.length === 0) return true;
   const earliestReturn = Math.min(...completed.map((op) => op.return));
@@ -130,11 +139,17 @@ function outputMatches(observed: Output, actual: Output): boolean {
 function isSubsetOf(observed: unknown, actual: unknown): boolean {
   if (observed === undefined) return true;
   if (Array.isArray(observed)) {
-    return Array.isArray(actual) && observed.length === actual.length && observed.every((item, index) => isSubsetOf(item, actual[index]));
+    return (
+      Array.isArray(actual) &&
+      observed.length === actual.length &&
+      observed.every((item, index) => isSubsetOf(item, actual[index]))
+    );
   }
   if (typeof observed !== 'object' || observed === null) return observed === actual;
   if (typeof actual !== 'object' || actual === null) return false;
-  return Object.entries(observed).every(([name, value]) => isSubsetOf(value, (actual as Record<string, unknown>)[name]));
+  return Object.entries(observed).every(([name, value]) =>
+    isSubsetOf(value, (actual as Record<string, unknown>)[name]),
+  );
 }
 
 function* revisionsIn(history: readonly Operation[]): Generator<number> {

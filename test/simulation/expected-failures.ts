@@ -50,8 +50,15 @@ export class ExpectedFailures {
     const hasStoreFault = faults?.has('store') === true;
     const hasFileFault = node.isCapacityLimited || (faults?.size ?? 0) > Number(hasStoreFault);
     const operation = failedOperation(failure);
-    const isExpected = { 'store-write': hasStoreFault, 'store-flush': hasStoreFault, snapshot: hasStoreFault || hasFileFault, other: hasFileFault }[operation];
-    return isExpected ? '' : `${failure.message} (not explained by the injected faults: ${[...(faults ?? [])].join(', ')})`;
+    const isExpected = {
+      'store-write': hasStoreFault,
+      'store-flush': hasStoreFault,
+      snapshot: hasStoreFault || hasFileFault,
+      other: hasFileFault,
+    }[operation];
+    return isExpected
+      ? ''
+      : `${failure.message} (not explained by the injected faults: ${[...(faults ?? [])].join(', ')})`;
   }
 
   /** Returns whether an injected fault explains why the node failed to start with `error`. */

@@ -11,8 +11,8 @@ import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Configuration } from '../../ts/raft/index.js';
 import type { Cluster } from './cluster.js';
-import type { SimulatedNode } from './node.js';
 import type { GroupChecker } from './group-checker.js';
+import type { SimulatedNode } from './node.js';
 
 /** A shard that has permanently lost its quorum. */
 interface LostShard {
@@ -59,7 +59,9 @@ export class FaultBudget {
 
   /** Returns whether every group would survive the loss of this node's disk. */
   canLoseDisk(node: SimulatedNode): boolean {
-    return this.#canMetaGroupLose(node) && this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true);
+    return (
+      this.#canMetaGroupLose(node) && this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true)
+    );
   }
 
   /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
@@ -110,7 +112,8 @@ export class FaultBudget {
     const lostShards = this.#liveShards.filter((shard) => this.#survivesWithout(shard, node.id) === false);
     const existingGroups = this.#groups().map(({ group }) => group);
     const nodesByShard = lostShards.map((shard) => this.#stableConfOf(shard)?.allVoters.map(nodeOf) ?? []);
-    for (const [i, { group }] of lostShards.entries()) this.#lostShards.set(group, { nodes: nodesByShard[i] ?? [], existingGroups });
+    for (const [i, { group }] of lostShards.entries())
+      this.#lostShards.set(group, { nodes: nodesByShard[i] ?? [], existingGroups });
     this.markLost(node);
     return lostShards.map(({ group }) => group);
   }
@@ -119,7 +122,9 @@ export class FaultBudget {
   isShardLost(group: number): boolean {
     if (this.#lostShards.has(group)) return true;
     const parent = this.#groups().find((checker) => checker.group === group)?.origin?.parent ?? 0;
-    return parent !== 0 && this.isShardLost(parent) && this.#lostShards.get(parent)?.existingGroups.includes(group) !== true;
+    return (
+      parent !== 0 && this.isShardLost(parent) && this.#lostShards.get(parent)?.existingGroups.includes(group) !== true
+    );
   }
 
   /** Returns whether a lost shard has a voter on this node, which prevents the node's removal. */
@@ -163,7 +168,7 @@ export class FaultBudget {
 
 /**
  * Returns how many disks may be lost at once. They must be a minority, and within what the directory id check tolerates
- * (ts/host/members/membership.ts): two for an odd number of voters, otherwise one.
+ * (ts/multiraft/membership/membership.ts): two for an odd number of voters, otherwise one.
  */
 function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);

@@ -2,10 +2,10 @@ import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
-import type { TrackedReplica } from './tracked-replica.js';
-import type { SplitOrigin } from './replica-tracker.js';
 import { GROUP_INVARIANTS } from './invariants/index.js';
-import { containsKey, ALL_KEYS, splitRange, type ShardRange } from './shard-range.js';
+import type { SplitOrigin } from './replica-tracker.js';
+import { ALL_KEYS, containsKey, type ShardRange, splitRange } from './shard-range.js';
+import type { TrackedReplica } from './tracked-replica.js';
 
 /** Identifies the committed entry at some index. */
 export interface CommittedEntry {
@@ -61,7 +61,10 @@ type HookName = keyof Invariant;
 type WithHook<Hook extends HookName> = Invariant & Required<Pick<Invariant, Hook>>;
 
 /** Returns the invariants that implement `hook`. Callers filter once, because some hooks run after every event. */
-export function withHook<Hook extends HookName>(invariants: readonly Invariant[], hook: Hook): readonly WithHook<Hook>[] {
+export function withHook<Hook extends HookName>(
+  invariants: readonly Invariant[],
+  hook: Hook,
+): readonly WithHook<Hook>[] {
   return invariants.filter((invariant): invariant is WithHook<Hook> => invariant[hook] !== undefined);
 }
 
@@ -122,7 +125,8 @@ export class GroupChecker implements GroupContext {
     return [...this.#childRanges].find(([, range]) => containsKey(range, key))?.[0] ?? 0;
   }
 
-  readonly rangeAt = (index: number): ShardRange => this.#ranges.findLast(({ from }) => from <= index)?.range ?? ALL_KEYS;
+  readonly rangeAt = (index: number): ShardRange =>
+    this.#ranges.findLast(({ from }) => from <= index)?.range ?? ALL_KEYS;
 
   onReplicaCreated(replica: TrackedReplica): void {
     for (const invariant of this.#invariants) invariant.onReplicaCreated?.(replica);

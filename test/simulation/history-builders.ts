@@ -1,6 +1,6 @@
 // Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2, called at time 5, that
 // returned value 'b' with revision 17 at time 7.
-import type { Change, Condition, Input, Operation, Output, ObservedEntry } from './linearizability/index.js';
+import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 /**
  * An observed entry: `'b@17'` has a value and a revision, `'b'` only a value, `'@17'` only a revision, and `''`
@@ -85,5 +85,7 @@ export function withoutRevisions(history: readonly Operation[]): Operation[] {
 function stripRevisions(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(stripRevisions);
   if (typeof value !== 'object' || value === null) return value;
-  return Object.fromEntries(Object.entries(value).flatMap(([k, v]) => (k === 'revision' ? [] : [[k, stripRevisions(v)]])));
+  return Object.fromEntries(
+    Object.entries(value).flatMap(([k, v]) => (k === 'revision' ? [] : [[k, stripRevisions(v)]])),
+  );
 }

@@ -39,7 +39,10 @@ export class HttpClient {
     if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
     const deadline = this.#options.clock.now() + this.#options.timeoutMs;
     if (input.op === 'get' || input.op === 'scan')
-      return parseHttpResponse(input, await this.#sendWithRetries(request, deadline, isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS));
+      return parseHttpResponse(
+        input,
+        await this.#sendWithRetries(request, deadline, isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS),
+      );
     const session = this.#idleSessions.pop() ?? (await this.#openSession(deadline));
     const headers = { ...request.headers, 'idempotency-key': `${session.name}-${session.nextSequence}` };
     const output = parseHttpResponse(input, await this.#sendWithRetries({ ...request, headers }, deadline));
@@ -61,7 +64,11 @@ export class HttpClient {
   }
 
   /** Retries the request on random nodes until the response is final or the deadline passes. */
-  async #sendWithRetries(request: HttpRequest, deadline: number, attemptMs = ATTEMPT_TIMEOUT_MS): Promise<HttpResponse> {
+  async #sendWithRetries(
+    request: HttpRequest,
+    deadline: number,
+    attemptMs = ATTEMPT_TIMEOUT_MS,
+  ): Promise<HttpResponse> {
     const { clock, prng, addresses } = this.#options;
     for (let mayBeApplied = false; ; ) {
       const remainingMs = deadline - clock.now();

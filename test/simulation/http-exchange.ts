@@ -1,8 +1,8 @@
 // One simulated HTTP request and its response, on a dedicated connection.
 import { EraftError } from '../../ts/base/errors.js';
-import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/fronts/backend.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/backends/backend.js';
+import { type ConnectionOptions, SimulatedConnection } from './connection.js';
 import type { SimulatedNode } from './node.js';
-import { SimulatedConnection, type ConnectionOptions } from './connection.js';
 
 export interface HttpRequest {
   readonly method: string;
@@ -97,7 +97,11 @@ class SimulatedRequest implements BackendRequest {
 
   async body(bytesMax: number): Promise<Uint8Array> {
     const bytes = Buffer.from(this.#request.body);
-    if (bytes.length > bytesMax) throw new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body has ${bytes.length} bytes; the limit is ${bytesMax}`);
+    if (bytes.length > bytesMax)
+      throw new EraftError(
+        'ERAFT_FRAME_TOO_LARGE',
+        `the request body has ${bytes.length} bytes; the limit is ${bytesMax}`,
+      );
     return bytes;
   }
 }

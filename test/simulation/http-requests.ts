@@ -2,7 +2,7 @@
 import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
 import { readBackupEntries } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
-import type { Change, Condition, Input, Output, ObservedEntry } from './linearizability/history.js';
+import type { Change, Condition, Input, ObservedEntry, Output } from './linearizability/history.js';
 import { isWorkloadEntry } from './workload.js';
 
 /** Returns the request for an operation, or null if the HTTP API cannot express it. */
@@ -10,7 +10,9 @@ export function toHttpRequest(input: Input): HttpRequest | null {
   switch (input.op) {
     case 'get':
       if (isBackup(input)) return buildRequest('GET', '/v1/snapshot', {});
-      return input.keys.length === 1 ? buildRequest('GET', pathOf(input.keys[0] ?? ''), readModeParameters(input)) : null;
+      return input.keys.length === 1
+        ? buildRequest('GET', pathOf(input.keys[0] ?? ''), readModeParameters(input))
+        : null;
     case 'scan': {
       const { first, end, limit } = input;
       const [reverse, snapshot] = [input.reverse, input.snapshot].map((flag) => (flag === true ? 'true' : undefined));
@@ -50,7 +52,13 @@ function pathOf(key: string): string {
   return `/v1/kv/${encodeURIComponent(key)}`;
 }
 
-function readModeParameters({ stale, minRevision }: { stale?: boolean | undefined; minRevision?: number | undefined }): QueryParameters {
+function readModeParameters({
+  stale,
+  minRevision,
+}: {
+  stale?: boolean | undefined;
+  minRevision?: number | undefined;
+}): QueryParameters {
   return { consistency: stale === true ? 'stale' : undefined, minRevision };
 }
 

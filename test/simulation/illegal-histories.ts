@@ -19,7 +19,9 @@ export const okWithPrevious = (revision: number, previous: EntryText): object =>
   previous: previous === null ? null : parseEntry(previous),
 });
 const parseEntry = (text: string): object => ({ value: text.split('@')[0], revision: Number(text.split('@')[1]) });
-export const failed = (text: EntryText): object => ({ failed: [{ index: 0, current: text === null ? null : parseEntry(text) }] });
+export const failed = (text: EntryText): object => ({
+  failed: [{ index: 0, current: text === null ? null : parseEntry(text) }],
+});
 
 interface RejectedOptions {
   /** Whether the histories must also be rejected when their revisions are removed. */
@@ -29,7 +31,11 @@ interface RejectedOptions {
 }
 
 /** Defines one test for each history. */
-export function testRejected(kind: string, cases: readonly IllegalHistory[], { alsoWithoutRevisions, assertGolden }: RejectedOptions): void {
+export function testRejected(
+  kind: string,
+  cases: readonly IllegalHistory[],
+  { alsoWithoutRevisions, assertGolden }: RejectedOptions,
+): void {
   suite(`rejected, ${kind}`, () => {
     for (const { name, history, options = {}, needsRevisions } of cases) {
       test(name, () => {
@@ -40,7 +46,10 @@ export function testRejected(kind: string, cases: readonly IllegalHistory[], { a
         assert.ok(verdict.operation !== null && verdict.related.includes(verdict.operation));
         if (!alsoWithoutRevisions || needsRevisions === true) return;
         const verdictWithoutRevisions = checkHistory(withoutRevisions(history), options);
-        assert.ok(!verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal', `without revisions: ${explain(verdictWithoutRevisions)}`);
+        assert.ok(
+          !verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal',
+          `without revisions: ${explain(verdictWithoutRevisions)}`,
+        );
       });
     }
   });

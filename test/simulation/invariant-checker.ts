@@ -4,12 +4,12 @@ import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../
 import type { SplitChild } from '../../ts/storage/index.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
-import type { TrackedReplica } from './tracked-replica.js';
-import type { ReplicaObserver, SplitOrigin } from './replica-tracker.js';
+import { GroupChecker, type Invariant, withHook } from './group-checker.js';
 import { CLUSTER_INVARIANTS } from './invariants/index.js';
 import type { SimulatedNode } from './node.js';
+import type { ReplicaObserver, SplitOrigin } from './replica-tracker.js';
 import { ALL_KEYS } from './shard-range.js';
-import { withHook, GroupChecker, type Invariant } from './group-checker.js';
+import type { TrackedReplica } from './tracked-replica.js';
 
 /** A violated invariant. The message starts with the invariant's name. */
 export class Violation extends Error {
@@ -67,7 +67,8 @@ export class InvariantChecker implements ReplicaObserver {
     const hexKey = Buffer.from(key).toString('hex');
     let groupChecker: GroupChecker | undefined = this.#metaGroup;
     let group = 0;
-    for (; groupChecker !== undefined; groupChecker = this.#groups.get(groupChecker.childWithKey(hexKey))) group = groupChecker.group;
+    for (; groupChecker !== undefined; groupChecker = this.#groups.get(groupChecker.childWithKey(hexKey)))
+      group = groupChecker.group;
     return group;
   }
 
@@ -105,7 +106,8 @@ export class InvariantChecker implements ReplicaObserver {
   /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
   entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
     for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
-      for (const candidate of [image, lostImage]) if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);
+      for (const candidate of [image, lostImage])
+        if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);
     }
     this.fail(
       'StateMachineSafety',
@@ -139,7 +141,11 @@ export class InvariantChecker implements ReplicaObserver {
     for (const { group, message } of decodeRaftMessages(frame)) {
       const replica = from.tracker.find(group);
       if (replica !== undefined) this.#groups.get(group)?.onSend(replica, message);
-      else this.fail('GoneForGood', `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`);
+      else
+        this.fail(
+          'GoneForGood',
+          `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`,
+        );
     }
   }
 

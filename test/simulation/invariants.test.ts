@@ -9,10 +9,10 @@ import { FRAME } from '../../ts/proto/frame.js';
 import { encodeRaftFrame } from '../../ts/proto/peer-frames.js';
 import { Configuration } from '../../ts/raft/configuration.js';
 import type { Message } from '../../ts/raft/messages.js';
-import { DiskImage, type HardState, type EntryHeader, type RecoveredLog } from './disk-image.js';
-import type { TrackedReplica } from './tracked-replica.js';
-import type { SimulatedNode } from './node.js';
+import { DiskImage, type EntryHeader, type HardState, type RecoveredLog } from './disk-image.js';
 import { InvariantChecker } from './invariant-checker.js';
+import type { SimulatedNode } from './node.js';
+import type { TrackedReplica } from './tracked-replica.js';
 
 interface Raft {
   role: string;

@@ -1,5 +1,5 @@
 // A worker process that runs the seeds which its parent (jobs.ts) sends to it.
-import { drawOptions, applySettings } from './options.js';
+import { applySettings, drawOptions } from './options.js';
 import { runSeed } from './run-seed.js';
 
 export interface Job {

@@ -1,7 +1,7 @@
 // Runs many seeds in parallel worker processes. If a worker dies, its current seed is reported as failed.
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { describeOptions, drawOptions, applySettings } from './options.js';
+import { applySettings, describeOptions, drawOptions } from './options.js';
 import { type RunResult, replayCommand } from './run-seed.js';
 
 const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));

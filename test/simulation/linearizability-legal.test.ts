@@ -47,7 +47,11 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'an unknown transaction that was applied': {
-    history: [by(3, 2).transact([], PUT_X_AND_Y), by(2, 3, 4).get('x', null), by(2, 5, 6).getMany({ x: '2@4', y: '2@4' })],
+    history: [
+      by(3, 2).transact([], PUT_X_AND_Y),
+      by(2, 3, 4).get('x', null),
+      by(2, 5, 6).getMany({ x: '2@4', y: '2@4' }),
+    ],
   },
   'an unknown transaction whose condition failed': {
     history: [
@@ -116,7 +120,9 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(4, 8, 9).get('k', '2'),
     ],
   },
-  'a rejected write that no read observes': { history: [PUT_A, notApplied(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')] },
+  'a rejected write that no read observes': {
+    history: [PUT_A, notApplied(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')],
+  },
   'a failed read': { history: [PUT_A, { ...by(3, 4).get('k', 'zzz'), outcome: 'unknown' }] },
   'concurrent writes that take effect in either order': {
     history: [by(1, 0, 9).put('k', 'a', ok(2)), by(2, 0, 9).put('k', 'b', ok(1)), by(3, 10, 11).get('k', 'a@2')],
@@ -124,7 +130,9 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
   'reads that are ordered before and after a concurrent write': {
     history: [PUT_A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', 'b@2')],
   },
-  'a call at the time of another return, which counts as concurrent': { history: [by(1, 0, 5).put('k', 'a', ok(1)), by(2, 5, 6).get('k', null)] },
+  'a call at the time of another return, which counts as concurrent': {
+    history: [by(1, 0, 5).put('k', 'a', ok(1)), by(2, 5, 6).get('k', null)],
+  },
   'gaps in the revisions': {
     history: [by(1, 0, 1).put('k', 'a', ok(100)), by(1, 2, 3).put('k', 'b', ok(7_000)), by(2, 4, 5).get('k', 'b@7000')],
   },
@@ -254,7 +262,10 @@ test('a single wrong result in a long history is found', () => {
   assert.ok(!verdict.ok && verdict.kind === 'illegal', explain(verdict));
   assert.equal(verdict.operation?.call, 10 * index);
   const verdictWithoutRevisions = checkHistory(withoutRevisions(history));
-  assert.ok(!verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal', explain(verdictWithoutRevisions));
+  assert.ok(
+    !verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal',
+    explain(verdictWithoutRevisions),
+  );
   assert.ok(verdictWithoutRevisions.prefix.length > 2_900);
 });
 

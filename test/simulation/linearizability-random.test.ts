@@ -11,9 +11,9 @@ import {
   describe,
   explain,
   type Input,
+  type ObservedEntry,
   type Operation,
   type Output,
-  type ObservedEntry,
 } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { keysOf } from './linearizability/tasks.js';
@@ -141,10 +141,24 @@ function mutateOutput(random: Random, op: Operation, output: Output, seen: reado
   return output;
 }
 
-const ALL_KINDS: readonly Input['op'][] = ['get', 'scan', 'put', 'append', 'increment', 'delete', 'deleteRange', 'transact'];
+const ALL_KINDS: readonly Input['op'][] = [
+  'get',
+  'scan',
+  'put',
+  'append',
+  'increment',
+  'delete',
+  'deleteRange',
+  'transact',
+];
 const PROFILES: Readonly<Record<string, HistoryProfile>> = {
   'unique puts on one key': { keys: ['k'], kinds: ['get', 'put', 'put'], uniqueValues: true, operations: 7 },
-  'puts with repeated values': { keys: ['k'], kinds: ['get', 'put', 'put', 'delete'], uniqueValues: false, operations: 7 },
+  'puts with repeated values': {
+    keys: ['k'],
+    kinds: ['get', 'put', 'put', 'delete'],
+    uniqueValues: false,
+    operations: 7,
+  },
   'appends to one key': { keys: ['k'], kinds: ['get', 'append', 'append', 'put'], uniqueValues: true, operations: 7 },
   increments: { keys: ['k'], kinds: ['get', 'increment', 'increment', 'put'], uniqueValues: true, operations: 7 },
   'transactions on one key': {
@@ -188,8 +202,7 @@ for (const [name, profile] of Object.entries(PROFILES)) {
       const expected = isLinearizable(history);
       counts[expected ? 'legal' : 'illegal']++;
       const describeCase = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
-      if (candidate === legal)
-        assert.ok(expected, `the exhaustive search rejects a legal history: ${describeCase()}`);
+      if (candidate === legal) assert.ok(expected, `the exhaustive search rejects a legal history: ${describeCase()}`);
       // Across partitions the checker uses revisions only partially. It never rejects a legal history, but may miss an
       // illegal one.
       const expectsExactVerdict = profile.keys.length === 1 || omitRevisions;
@@ -205,7 +218,13 @@ test(`the sharded checker accepts legal histories and agrees with an exhaustive 
   const kinds = ['get', 'get', 'put', 'append', 'increment', 'delete', 'transact', 'transact'] as const;
   const describeCase = (history: readonly Operation[]): string => history.map(describe).join('\n');
   for (let round = 0; round < 2 * ROUNDS; round++) {
-    const profile = { keys: ['k', 'l', 'm'], kinds, uniqueValues: random() < 0.7, unknownFraction: random() / 2, isSharded: true };
+    const profile = {
+      keys: ['k', 'l', 'm'],
+      kinds,
+      uniqueValues: random() < 0.7,
+      unknownFraction: random() / 2,
+      isSharded: true,
+    };
     const legal = legalHistory(random, { ...profile, revisionConditions: true, operations: 16 });
     assert.ok(checkShardedHistory(legal).ok, describeCase(legal));
     const candidate = mutateHistory(random, legalHistory(random, { ...profile, operations: 7 }));

@@ -14,9 +14,21 @@ const TORN = { x: '2@2', y: '1@1' };
 const ILLEGAL_ACROSS_KEYS: Readonly<Record<string, History>> = {
   'a getMany observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).getMany(TORN)],
   'a snapshot scan observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).scan({ snapshot: true }, TORN)],
-  'two gets observe half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
-  'a getMany observes half of a transaction with unknown outcome': [PUT_XY_1, by(1, 2).transact([], putBoth('2')), by(2, 3, 4).getMany(TORN)],
-  'one transaction has two revisions': [by(1, 0).transact([], putBoth('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
+  'two gets observe half of a transaction': [
+    PUT_XY_1,
+    PUT_XY_2,
+    by(2, 3, 4).get('x', '2@2'),
+    by(2, 5, 6).get('y', '1@1'),
+  ],
+  'a getMany observes half of a transaction with unknown outcome': [
+    PUT_XY_1,
+    by(1, 2).transact([], putBoth('2')),
+    by(2, 3, 4).getMany(TORN),
+  ],
+  'one transaction has two revisions': [
+    by(1, 0).transact([], putBoth('1')),
+    by(2, 3, 4).getMany({ x: '1@1', y: '1@2' }),
+  ],
   'write skew': [
     PUT_XY_1,
     by(1, 2, 5).transact([{ key: 'x', revision: 1 }], [{ put: 'y', value: '2' }], ok(2)),
@@ -54,7 +66,11 @@ const LEGAL: Readonly<Record<string, History>> = {
     by(2, 2).increment('y', 1),
     by(1, 4, 5).getMany({ x: 'a@2', y: '1@2' }),
   ],
-  'a scan without a snapshot observes several points in time': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
+  'a scan without a snapshot observes several points in time': [
+    PUT_XY_1,
+    PUT_XY_2,
+    by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' }),
+  ],
   'a read observes a partly completed deleteRange': [
     PUT_XY_1,
     by(1, 2, 9).deleteRange({}, ok(2)),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { by, notApplied, withoutRevisions } from './history-builders.js';
-import { failed, type IllegalHistory, ok, testRejected, okWithPrevious } from './illegal-histories.js';
+import { failed, type IllegalHistory, ok, okWithPrevious, testRejected } from './illegal-histories.js';
 import { checkHistory } from './linearizability/index.js';
 import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './shared-operations.js';
 
@@ -86,7 +86,11 @@ const SINGLE_KEY: readonly IllegalHistory[] = [
   },
   {
     name: 'two deletes return the same previous entry',
-    history: [PUT_A, by(2, 2, 3).delete('k', okWithPrevious(2, 'a@1')), by(2, 4, 5).delete('k', okWithPrevious(3, 'a@1'))],
+    history: [
+      PUT_A,
+      by(2, 2, 3).delete('k', okWithPrevious(2, 'a@1')),
+      by(2, 4, 5).delete('k', okWithPrevious(3, 'a@1')),
+    ],
   },
 ];
 
@@ -114,7 +118,11 @@ const CONDITIONAL: readonly IllegalHistory[] = [
   },
   {
     name: 'a failed compare-and-swap takes effect',
-    history: [PUT_A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'x' }, 'b', failed('a@1')), by(2, 4, 5).get('k', 'b')],
+    history: [
+      PUT_A,
+      by(2, 2, 3).compareAndSwap({ key: 'k', value: 'x' }, 'b', failed('a@1')),
+      by(2, 4, 5).get('k', 'b'),
+    ],
   },
   {
     name: 'an increment is lost',
@@ -171,7 +179,12 @@ const MULTI_KEY: readonly IllegalHistory[] = [
   },
   {
     name: 'a range is only partly deleted',
-    history: [PUT_PA, PUT_PB, by(1, 4, 5).deleteRange(PREFIX_P, { revision: 3, count: 2 }), by(2, 6, 7).get('pb', '2@2')],
+    history: [
+      PUT_PA,
+      PUT_PB,
+      by(1, 4, 5).deleteRange(PREFIX_P, { revision: 3, count: 2 }),
+      by(2, 6, 7).get('pb', '2@2'),
+    ],
   },
   {
     name: 'a deleteRange counts a key that does not exist',
@@ -270,8 +283,14 @@ const UNKNOWN_OUTCOME: readonly IllegalHistory[] = [
   },
 ];
 
-const KINDS = { 'single key': SINGLE_KEY, conditional: CONDITIONAL, 'multiple keys': MULTI_KEY, 'unknown outcome': UNKNOWN_OUTCOME };
-for (const [kind, cases] of Object.entries(KINDS)) testRejected(kind, cases, { alsoWithoutRevisions: true, assertGolden });
+const KINDS = {
+  'single key': SINGLE_KEY,
+  conditional: CONDITIONAL,
+  'multiple keys': MULTI_KEY,
+  'unknown outcome': UNKNOWN_OUTCOME,
+};
+for (const [kind, cases] of Object.entries(KINDS))
+  testRejected(kind, cases, { alsoWithoutRevisions: true, assertGolden });
 
 test('a violation includes the related operations and the longest legal prefix', () => {
   const others = Array.from({ length: 40 }, (_, i) => by(9, 10 + 2 * i, 11 + 2 * i).put('other', `o${i}`, ok(100 + i)));

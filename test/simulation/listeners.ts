@@ -4,12 +4,12 @@ import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../ts/client/local-transport.js';
 import type { KvService } from '../../ts/kv/service.js';
-import { ConnectionHub } from '../../ts/server/connection-hub.js';
-import type { BackendRequest, BackendResponse } from '../../ts/server/fronts/backend.js';
+import type { BackendRequest, BackendResponse } from '../../ts/server/backends/backend.js';
 import { HttpApi } from '../../ts/server/http/api.js';
 import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
 import { keyValueWriter } from '../../ts/server/http/writes.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
+import { ConnectionHub } from '../../ts/server/websocket/connection-hub.js';
 import type { InvariantChecker } from './invariant-checker.js';
 
 export interface ListenersDeps {

@@ -3,24 +3,24 @@
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
+import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
-import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
-import type { FaultBudget } from './fault-budget.js';
-import type { WorkloadRunner } from './workload-runner.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
-import type { NodeReplacer } from './members/node-replacer.js';
-import type { MembershipChanger } from './members/membership-changer.js';
-import type { PlacementChanger } from './members/placement-changer.js';
-import type { RunOptions } from './options.js';
-import type { TimeStepper } from './time-stepper.js';
-import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
-import type { SimulatedNode } from './node.js';
 import type { CoordinationWorkload } from './coordination-workload.js';
-import type { InvariantChecker } from './invariant-checker.js';
+import type { FaultBudget } from './fault-budget.js';
 import type { GroupChecker } from './group-checker.js';
+import type { InvariantChecker } from './invariant-checker.js';
+import type { MembershipChanger } from './members/membership-changer.js';
+import type { NodeReplacer } from './members/node-replacer.js';
+import type { PlacementChanger } from './members/placement-changer.js';
+import type { SimulatedNode } from './node.js';
+import type { RunOptions } from './options.js';
+import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
+import type { TimeStepper } from './time-stepper.js';
+import type { WorkloadRunner } from './workload-runner.js';
 
 const SERVE_MS = 3_000;
 
@@ -55,7 +55,8 @@ export class LivenessPhase {
 
   /** Heals all transient faults. Unless `healAll` is set, a minority of the voters may stay down. */
   healFaults(): void {
-    const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } = this.#deps;
+    const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } =
+      this.#deps;
     membershipChanger.stop();
     placementChanger.stop();
     networkFaults.clear();
@@ -96,7 +97,8 @@ export class LivenessPhase {
   }
 
   async awaitRecovery(): Promise<void> {
-    const { options, workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
+    const { options, workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } =
+      this.#deps;
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
@@ -104,20 +106,27 @@ export class LivenessPhase {
       await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(SERVE_MS);
-    if (keys.some(this.#isServed)) await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
+    if (keys.some(this.#isServed))
+      await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
     workloadRunner.stopped = true;
     await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
     await this.#deps.coordination.finish(
       stepper,
       this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
-    if (this.#canRepair) await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    if (this.#canRepair)
+      await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group is excluded, because some of its members may be lost.
-    const isShard = ({ group }: GroupChecker): boolean => group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
+    const isShard = ({ group }: GroupChecker): boolean =>
+      group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isShard);
-    await stepper.runUntil('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#hasShardConverged(shard)));
-    await stepper.runUntil('all transaction locks to be resolved', () => this.#txnLocks.every((lock) => this.#isUnresolvable(lock)));
+    await stepper.runUntil('all replicas of each shard to apply its whole log', () =>
+      shards.every((shard) => this.#hasShardConverged(shard)),
+    );
+    await stepper.runUntil('all transaction locks to be resolved', () =>
+      this.#txnLocks.every((lock) => this.#isUnresolvable(lock)),
+    );
     // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts), even if its shard is lost.
     const isIdle = keys.every(this.#isServed) ? hasNoPendingRequests : hasNoInflightRequests;
     await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
@@ -136,7 +145,8 @@ export class LivenessPhase {
   readonly #isServed = (key: string): boolean =>
     !this.#isKeyLost(key) &&
     !this.#txnLocks.some(
-      ({ home, first, last }) => this.#deps.faultBudget().isShardLost(home) && toLatin1(first) <= key && key <= toLatin1(last),
+      ({ home, first, last }) =>
+        this.#deps.faultBudget().isShardLost(home) && toLatin1(first) <= key && key <= toLatin1(last),
     );
 
   #isKeyLost(key: string): boolean {
@@ -148,7 +158,9 @@ export class LivenessPhase {
     return this.#deps
       .checker()
       .groups.flatMap(({ group, replicas }) => (this.#deps.faultBudget().isShardLost(group) ? [] : replicas))
-      .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.stateMachine.transactionLocks(group) ?? []) : []));
+      .flatMap(({ raft, node, group }) =>
+        raft?.role === 'leader' ? (node.storage?.stateMachine.transactionLocks(group) ?? []) : [],
+      );
   }
 
   /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
@@ -181,7 +193,12 @@ export class LivenessPhase {
     const lost = members.filter((node) => faultBudget().isLost(node));
     const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
     const allMembersExist = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
-    return supervisor.keptDown.length === 0 && allMembersExist && lost.length === 1 && lost.every(({ repairing }) => repairing);
+    return (
+      supervisor.keptDown.length === 0 &&
+      allMembersExist &&
+      lost.length === 1 &&
+      lost.every(({ repairing }) => repairing)
+    );
   }
 
   /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
@@ -204,7 +221,9 @@ export class LivenessPhase {
     const leader = cluster.leader();
     if (leader === 0) return false;
     const last = cluster.node(leader).raft?.lastIndex ?? 0;
-    return this.#healthyMembers.every(({ multiRaft, raft }) => raft?.commit === last && multiRaft?.group.applier.applied === last);
+    return this.#healthyMembers.every(
+      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.group.applier.applied === last,
+    );
   }
 }
 

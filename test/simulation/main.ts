@@ -3,7 +3,7 @@ import { closeSync, openSync, writeSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { Command, InvalidArgumentError } from 'commander';
 import { runJobs } from './jobs.js';
-import { describeOptions, drawOptions, applySettings } from './options.js';
+import { applySettings, describeOptions, drawOptions } from './options.js';
 import { type RunResult, replayCommand, runSeed } from './run-seed.js';
 import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
@@ -30,7 +30,9 @@ function parseNonNegativeInteger(text: string): number {
 
 function createCommand(): Command {
   return new Command('simulate')
-    .description('Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.')
+    .description(
+      'Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.',
+    )
     .option('--seed <n>', 'run only this seed', parseNonNegativeInteger)
     .option('--from <n>', 'the first seed to run', parseNonNegativeInteger, 1)
     .option('--count <n>', 'the number of seeds to run', parseNonNegativeInteger, 200)
@@ -69,7 +71,10 @@ async function runOne(args: MainOptions, seed: number): Promise<number> {
     files.push(file);
     return (line) => writeSync(file, `${line}${terminator}`);
   };
-  const result = await runSeed(options, { write: openLineWriter(args.log, '\n'), onHistory: openLineWriter(args.history, '') });
+  const result = await runSeed(options, {
+    write: openLineWriter(args.log, '\n'),
+    onHistory: openLineWriter(args.history, ''),
+  });
   for (const file of files) closeSync(file);
   const summary = new Summary();
   summary.add(result);
@@ -78,7 +83,9 @@ async function runOne(args: MainOptions, seed: number): Promise<number> {
   if (result.violation === null) return 0;
   printFailure(result);
   if (args.shrink === true) {
-    const smaller = await shrink(options, (candidate, { violation }) => print(`  ${replayCommand(candidate)}\n    ${violation}`));
+    const smaller = await shrink(options, (candidate, { violation }) =>
+      print(`  ${replayCommand(candidate)}\n    ${violation}`),
+    );
     print(`smallest: ${replayCommand(smaller)}`);
   }
   return 1;

@@ -2,27 +2,27 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
-import type { MultiRaft } from '../../ts/host/multi-raft.js';
-import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
-import type { PeerEvents } from '../../ts/host/peers/events.js';
-import type { PendingRequest } from '../../ts/kv/pending-request.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
+import type { PendingRequest } from '../../ts/kv/pending-request.js';
+import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/multiraft/options.js';
+import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
 import { StorageDriver } from '../../ts/simulation/storage-driver.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
-  setMemoryDiskSessionLimit,
   openStorage,
   STORAGE_DEFAULTS,
   type Storage,
   type StorageOptions,
   type StorageTuning,
+  setMemoryDiskSessionLimit,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { SimulatedDisk, parseBitRot } from './disk.js';
-import { ReplicaTracker, type ReplicaObserver } from './replica-tracker.js';
+import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
+import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
 
 /** The environment that all nodes of a cluster share. */
 export interface NodeEnvironment {

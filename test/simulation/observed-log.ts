@@ -33,7 +33,8 @@ export class ObservedLog implements LogStore {
   submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
     const walSequence = this.#inner.submit(slab, start, end, states, count);
     const [stateGroup = 0, term = 0, vote = 0, commit = 0] = states;
-    const group = count > 0 ? stateGroup : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_OFFSET, true);
+    const group =
+      count > 0 ? stateGroup : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_OFFSET, true);
     this.#observer.onRecords(slab, start, end);
     const hardState = count === 0 ? null : { term, vote, commit };
     this.#tracker.onSubmit(group, {

@@ -1,6 +1,6 @@
 import type { SnapshotStore, StateMachine } from '../../ts/storage/index.js';
-import type { ResponseCallbacks } from './response-callbacks.js';
 import type { ReplicaTracker } from './replica-tracker.js';
+import type { ResponseCallbacks } from './response-callbacks.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /** Wraps the snapshot store to report installations to the replica tracker, and to wake the simulated disk. */

@@ -1,4 +1,4 @@
-import type { GroupRange, TransactionLockInfo, StateMachine } from '../../ts/storage/index.js';
+import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /** Wraps the state machine to wake the simulated disk whenever a call queues background work. */

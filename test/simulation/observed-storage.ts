@@ -5,24 +5,24 @@ import type { EraftError } from '../../ts/base/errors.js';
 import type {
   DiskFault,
   DurableLog,
-  SplitChild,
   GroupRecovery,
-  LogStore,
   IncarnationStore,
-  StorageProgress,
+  LogStore,
   ReplicaTombstone,
+  SplitChild,
   StateMachine,
   Storage,
   StorageDigest,
   StorageIdentity,
+  StorageProgress,
   StorageStats,
 } from '../../ts/storage/index.js';
-import { ResponseCallbacks } from './response-callbacks.js';
-import type { ReplicaTracker } from './replica-tracker.js';
-import type { StorageObserver } from './storage-observer.js';
 import { ObservedLog } from './observed-log.js';
-import { ObservedStateMachine } from './observed-state-machine.js';
 import { ObservedSnapshots } from './observed-snapshots.js';
+import { ObservedStateMachine } from './observed-state-machine.js';
+import type { ReplicaTracker } from './replica-tracker.js';
+import { ResponseCallbacks } from './response-callbacks.js';
+import type { StorageObserver } from './storage-observer.js';
 
 export class ObservedStorage implements Storage {
   readonly log: LogStore;

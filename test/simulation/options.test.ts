@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { describeOptions, drawOptions, applySettings, overridesOf } from './options.js';
+import { applySettings, describeOptions, drawOptions, overridesOf } from './options.js';
 import { replayCommand } from './run-seed.js';
 
 test('a seed determines all options, and the replay command includes the overrides', () => {

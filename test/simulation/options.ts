@@ -2,7 +2,7 @@
 // isolate a failure.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
-import { OPT_IN_FAULTS, FAULTS, type FaultName } from './faults/names.js';
+import { FAULTS, type FaultName, OPT_IN_FAULTS } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -175,7 +175,8 @@ function drawNetwork(prng: Prng) {
  */
 function drawStorage(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
-  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T => (useSmallLimits && prng.chance(0.5) ? prng.pick(smallValues) : defaultValue);
+  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T =>
+    useSmallLimits && prng.chance(0.5) ? prng.pick(smallValues) : defaultValue;
   return {
     segmentBytes: prng.pick([128 * KiB, 128 * KiB, 256 * KiB, 1 * MiB]),
     tailBytes: smallOr([1, 4 * KiB, 32 * KiB], 1 * MiB),
@@ -192,7 +193,8 @@ function drawStorage(prng: Prng) {
 
 function drawLimits(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
-  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T => (useSmallLimits && prng.chance(0.4) ? prng.pick(smallValues) : defaultValue);
+  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T =>
+    useSmallLimits && prng.chance(0.4) ? prng.pick(smallValues) : defaultValue;
   return {
     sessionsMax: smallOr([3, 6], LIMITS.sessionsMax),
     maxLogBytes: prng.chance(0.3) ? 1 : smallOr([64 * KiB, 512 * KiB, -1], 512 * MiB),
@@ -232,10 +234,14 @@ export function applySettings(options: RunOptions, settings: readonly string[]):
     if (Array.isArray(current)) result[name] = value === '' ? [] : value.split(',');
     else if (typeof current === 'boolean') result[name] = value === 'true';
     else if (typeof current === 'number' && value !== '' && !Number.isNaN(Number(value))) result[name] = Number(value);
-    else throw new Error(`invalid setting '${setting}': expected name=value with a value of the option's type; the options are ${Object.keys(options).join(', ')}`);
+    else
+      throw new Error(
+        `invalid setting '${setting}': expected name=value with a value of the option's type; the options are ${Object.keys(options).join(', ')}`,
+      );
   }
   const unknown = (result.faults as string[]).filter((name) => !ALL_FAULTS.includes(name));
-  if (unknown.length > 0) throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${ALL_FAULTS.join(', ')}`);
+  if (unknown.length > 0)
+    throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${ALL_FAULTS.join(', ')}`);
   return result as unknown as RunOptions;
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkHistory, type History } from './linearizability/index.js';
-import { drawOptions, applySettings } from './options.js';
+import { applySettings, drawOptions } from './options.js';
 import { type ClusterHistory, Simulation } from './simulation.js';
 
 const SETTINGS = [

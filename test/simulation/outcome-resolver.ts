@@ -18,9 +18,9 @@ import {
 } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { batchId } from './disk-image.js';
-import { isCrossShard, TxnLockModel, type ApplyContext } from './txn-lock-model.js';
 import type { History, Input, Operation } from './linearizability/history.js';
 import type { ShardRange } from './shard-range.js';
+import { type ApplyContext, isCrossShard, TxnLockModel } from './txn-lock-model.js';
 
 /** A group's committed log, as the invariant checker has recorded it. */
 export interface CommittedLog {
@@ -58,7 +58,8 @@ export class OutcomeResolver {
     for (let offset = start; offset < end; ) {
       const next = offset + RECORD_HEADER_BYTES + padded(view.getUint32(offset + 4, true));
       const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
-      if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id)) this.#records.set(id, slab.slice(offset, next));
+      if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id))
+        this.#records.set(id, slab.slice(offset, next));
       offset = next;
     }
   }
@@ -67,7 +68,8 @@ export class OutcomeResolver {
    * Returns the history with each identifiable unknown write resolved, to its revision in the log or to not applied.
    */
   resolve(history: History, logs: readonly CommittedLog[]): History {
-    const lastPosition = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
+    const lastPosition =
+      history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
     const hasUnknownWrites = history.some((op) => op.outcome === 'unknown' && fingerprintOf(op.input) !== null);
     const revisions = this.#revisionsByFingerprint(hasUnknownWrites ? logs : []);
     return history.map((op) => {
@@ -112,7 +114,12 @@ export class OutcomeResolver {
   }
 }
 
-function* replayRecord(record: Uint8Array, sessions: SessionModel, locks: TxnLockModel, context: ApplyContext): Generator<AppliedCommand> {
+function* replayRecord(
+  record: Uint8Array,
+  sessions: SessionModel,
+  locks: TxnLockModel,
+  context: ApplyContext,
+): Generator<AppliedCommand> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let revision = u64(view, 40);
   for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
@@ -132,7 +139,9 @@ function* replayRecord(record: Uint8Array, sessions: SessionModel, locks: TxnLoc
       const command = commands[commandIndex] as DecodedCommand;
       const parts = command.kind === COMMAND.transact ? command.parts : 0;
       if (isAccepted && locks.apply(command, revision, context))
-        yield* commands.slice(commandIndex, commandIndex + 1 + parts).map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
+        yield* commands
+          .slice(commandIndex, commandIndex + 1 + parts)
+          .map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
       commandIndex += 1 + parts;
     }
     offset += PREFIX_BYTES + padded(length);

@@ -1,5 +1,5 @@
-import type { Trace } from '../../ts/simulation/trace.js';
 import type { BitFlip, NetworkFaults } from '../../ts/simulation/network-faults.js';
+import type { Trace } from '../../ts/simulation/trace.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { Cluster } from './cluster.js';
 import { decodeRaftMessages, type InvariantChecker } from './invariant-checker.js';
@@ -13,7 +13,10 @@ export interface PeerNetworkHookDeps {
 /**
  * Applies network faults to the frames between nodes, and reports those frames to the invariant checker and the trace.
  */
-export function installPeerNetworkHooks(cluster: Cluster, { networkFaults, trace, checker }: PeerNetworkHookDeps): void {
+export function installPeerNetworkHooks(
+  cluster: Cluster,
+  { networkFaults, trace, checker }: PeerNetworkHookDeps,
+): void {
   const { hub } = cluster;
   hub.faultModel = (from, to, frame) => networkFaults.planDelivery(from, to, frame);
   hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
@@ -28,7 +31,10 @@ export function installPeerNetworkHooks(cluster: Cluster, { networkFaults, trace
   };
   hub.onCorruptionUndetected = (from, to) => {
     if (damage?.isInSelfChecksummedTail === false)
-      checker().fail('DamageNoticed', `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`);
+      checker().fail(
+        'DamageNoticed',
+        `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`,
+      );
   };
   hub.onInvalidFrame = (from, to, error) => {
     if (damage === null) checker().fail('NoGarbage', `node ${to} rejects an intact frame from node ${from}: ${error}`);

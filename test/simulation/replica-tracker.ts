@@ -1,11 +1,11 @@
-import { replicaOnNode } from '../../ts/host/shards/shard-members.js';
+import { replicaOnNode } from '../../ts/multiraft/shards/shard-members.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
-import type { SplitChild, GroupRecovery } from '../../ts/storage/index.js';
+import type { GroupRecovery, SplitChild } from '../../ts/storage/index.js';
 import { DiskImage, type EntryHeader, type RecoveredLog, type WalSubmission } from './disk-image.js';
-import { TrackedReplica } from './tracked-replica.js';
 import type { SimulatedNode } from './node.js';
+import { TrackedReplica } from './tracked-replica.js';
 
 /** The split that created a group: entry `index` of the parent's log. */
 export type SplitOrigin = Pick<SplitChild, 'parent' | 'index' | 'term'>;
@@ -74,7 +74,12 @@ export class ReplicaTracker {
   }
 
   /** Tracks a split child that recovery found, but that the storage had not reported before the crash. */
-  #addRecoveredChild({ group, conf, compactedIndex: index, compactedTerm: term }: GroupRecovery): TrackedReplica | null {
+  #addRecoveredChild({
+    group,
+    conf,
+    compactedIndex: index,
+    compactedTerm: term,
+  }: GroupRecovery): TrackedReplica | null {
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
     const id = replicaOnNode(members, this.#node.id);

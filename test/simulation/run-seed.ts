@@ -1,10 +1,11 @@
 // Runs one seed, checks the resulting histories and builds the report.
+
+import type { CrossShardCounts } from './cross-shard-counts.js';
 import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
-import { describeOptions, type RunOptions, overridesOf } from './options.js';
-import { type ClusterHistory, type SimulationOutcome, Simulation } from './simulation.js';
-import type { CrossShardCounts } from './cross-shard-counts.js';
+import { describeOptions, overridesOf, type RunOptions } from './options.js';
+import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
 /** The report of a run, which a worker can send to its parent process. */
 export interface RunResult {
@@ -63,7 +64,8 @@ interface Verdict {
 }
 
 function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
-  if (violation !== null) return { violation: violation.message.split('\n', 1)[0] ?? '', details: errorText(violation) };
+  if (violation !== null)
+    return { violation: violation.message.split('\n', 1)[0] ?? '', details: errorText(violation) };
   for (const clusterHistory of histories) {
     const verdict = checkLinearizability(clusterHistory);
     if (verdict.violation !== null) return verdict;

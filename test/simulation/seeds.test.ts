@@ -24,7 +24,10 @@ test(`${SEEDS} simulated clusters keep every invariant under faults, and recover
     },
   });
   t.diagnostic(summary.line);
-  const reports = failures.map((failure) => `seed ${failure.seed}: ${failure.violation}\n${failure.options}\n${failure.details}\nreplay: ${failure.replay}`);
+  const reports = failures.map(
+    (failure) =>
+      `seed ${failure.seed}: ${failure.violation}\n${failure.options}\n${failure.details}\nreplay: ${failure.replay}`,
+  );
   assert.equal(failures.length, 0, reports.join('\n\n'));
   assert.equal(summary.seeds, SEEDS);
   assert.ok(summary.coverageProblem === '', summary.coverageProblem);

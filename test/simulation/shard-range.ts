@@ -14,7 +14,10 @@ export const ALL_KEYS: ShardRange = { start: '', end: '', system: false };
  * Returns the ranges of the parent and the child after a split at `key`, or null if the split has no effect. The empty
  * key moves all client keys out of the meta group.
  */
-export function splitRange(range: ShardRange, key: string): { readonly parent: ShardRange; readonly child: ShardRange } | null {
+export function splitRange(
+  range: ShardRange,
+  key: string,
+): { readonly parent: ShardRange; readonly child: ShardRange } | null {
   const { start, end, system } = range;
   if (key === '') {
     const coversAllKeys = start === '' && end === '' && !system;

@@ -9,7 +9,8 @@ function violatedInvariant(result: RunResult): string {
 
 /** Yields variants of the options, each simplified in one respect. */
 function* simplerOptions(options: RunOptions): Generator<RunOptions> {
-  for (const fault of options.faults) yield { ...options, faults: options.faults.filter((other: FaultName) => other !== fault) };
+  for (const fault of options.faults)
+    yield { ...options, faults: options.faults.filter((other: FaultName) => other !== fault) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };
   if (options.clients > 1) yield { ...options, clients: options.clients - 1 };

@@ -21,32 +21,32 @@
 // - liveness-phase.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
+import { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
-import { NetworkFaults } from '../../ts/simulation/network-faults.js';
-import { FaultBudget } from './fault-budget.js';
-import { WorkloadRunner } from './workload-runner.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
+import { CoordinationWorkload } from './coordination-workload.js';
+import { type CrossShardCounts, countCall, countLog } from './cross-shard-counts.js';
 import { failedOperation, type InjectedFault } from './expected-failures.js';
-import { OutcomeResolver } from './outcome-resolver.js';
-import { FAULT_INJECTORS } from './faults/index.js';
+import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
+import { FAULT_INJECTORS } from './faults/index.js';
+import { InvariantChecker, Violation } from './invariant-checker.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
-import { NodeReplacer } from './members/node-replacer.js';
-import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
-import { PlacementChanger } from './members/placement-changer.js';
-import type { RunOptions } from './options.js';
-import { installPeerNetworkHooks } from './peer-network-hooks.js';
-import { TimeStepper, drainMicrotasks } from './time-stepper.js';
-import { ProcessSupervisor } from './process-supervisor.js';
 import { LivenessPhase } from './liveness-phase.js';
+import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
+import { NodeReplacer } from './members/node-replacer.js';
+import { PlacementChanger } from './members/placement-changer.js';
 import type { SimulatedNode } from './node.js';
 import { nodeOptions } from './node-options.js';
-import { CoordinationWorkload } from './coordination-workload.js';
-import { countCall, countLog, type CrossShardCounts } from './cross-shard-counts.js';
-import { Violation, InvariantChecker } from './invariant-checker.js';
+import type { RunOptions } from './options.js';
+import { OutcomeResolver } from './outcome-resolver.js';
+import { installPeerNetworkHooks } from './peer-network-hooks.js';
+import { ProcessSupervisor } from './process-supervisor.js';
+import { drainMicrotasks, TimeStepper } from './time-stepper.js';
 import { Workload } from './workload.js';
+import { WorkloadRunner } from './workload-runner.js';
 
 export interface SimulationOutcome {
   readonly seed: number;
@@ -152,7 +152,10 @@ export class Simulation implements SimulationContext {
     });
     const membershipDeps = this.#membershipDeps(ids);
     this.#membershipChanger = new MembershipChanger(membershipDeps);
-    this.#nodeReplacer = new NodeReplacer({ ...membershipDeps, prng: new Prng(options.seed, 'caretaker') }, this.#membershipChanger);
+    this.#nodeReplacer = new NodeReplacer(
+      { ...membershipDeps, prng: new Prng(options.seed, 'caretaker') },
+      this.#membershipChanger,
+    );
     this.#workload = new Workload(options, new Prng(options.seed, 'workload'));
     this.#placementChanger = new PlacementChanger({
       sim: this,
@@ -163,7 +166,11 @@ export class Simulation implements SimulationContext {
       trace: (text) => this.trace.recordEvent(text),
     });
     this.faultBudget = this.#createFaultBudget();
-    installPeerNetworkHooks(this.cluster, { networkFaults: this.networkFaults, trace: this.trace, checker: () => this.checker });
+    installPeerNetworkHooks(this.cluster, {
+      networkFaults: this.networkFaults,
+      trace: this.trace,
+      checker: () => this.checker,
+    });
     const latencyPrng = new Prng(options.seed, 'client network');
     const latencyMs = (): number => options.clientLatencyMs * (0.5 + latencyPrng.next());
     const { trace, cluster } = this;
@@ -181,7 +188,12 @@ export class Simulation implements SimulationContext {
       onPromiseSettled: this.#stepper.onPromiseSettled,
     });
     const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
-    this.#coordination = new CoordinationWorkload({ options, appliedCommands, trace, onUnexpectedError: this.#onUnexpectedError });
+    this.#coordination = new CoordinationWorkload({
+      options,
+      appliedCommands,
+      trace,
+      onUnexpectedError: this.#onUnexpectedError,
+    });
     this.workloadRunner = this.#createWorkloadRunner(ids);
     this.#livenessPhase = new LivenessPhase({
       ...{ options, cluster, trace, prng: this.prng, supervisor: this.#supervisor, networkFaults: this.networkFaults },
@@ -243,7 +255,8 @@ export class Simulation implements SimulationContext {
       history: () => this.history,
       trace: this.trace,
       nodeIds,
-      onSuccess: (input, isHttp) => countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
+      onSuccess: (input, isHttp) =>
+        countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
       onConnected: (store, clock) => this.#coordination.start(store, clock),
       onPromiseSettled: this.#stepper.onPromiseSettled,
       onUnexpectedError: this.#onUnexpectedError,

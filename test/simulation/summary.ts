@@ -1,5 +1,5 @@
-import type { RunResult } from './run-seed.js';
 import { addCount, CROSS_SHARD_KINDS, type CrossShardCounts } from './cross-shard-counts.js';
+import type { RunResult } from './run-seed.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
 const CROSS_SHARD_COUNT_MIN = 10;
@@ -40,7 +40,9 @@ export class Summary {
     const minimums = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
     const enough = [operations, elections, faults].every((median, i) => median >= (minimums[i] ?? 0));
-    return enough ? '' : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
+    return enough
+      ? ''
+      : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
   }
 
   get #medians(): number[] {

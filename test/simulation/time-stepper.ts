@@ -40,7 +40,10 @@ export class TimeStepper {
     const end = this.#time.now() + this.#livenessTimeoutMs;
     while (!condition()) {
       if (this.#time.now() > end)
-        throw new Violation('Liveness', `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`);
+        throw new Violation(
+          'Liveness',
+          `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`,
+        );
       await this.#stepTo(this.#time.now() + POLL_MS);
     }
   }
@@ -50,7 +53,8 @@ export class TimeStepper {
     const time = this.#time;
     while (time.nextDueAt <= end) {
       time.step();
-      if (time.eventsRun > EVENTS_MAX) throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
+      if (time.eventsRun > EVENTS_MAX)
+        throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
       this.#check();
       if (this.#mayHaveSettled || this.#tasks.length > 0) break;
     }

@@ -1,5 +1,5 @@
-import type { Replica } from '../../ts/host/replica.js';
 import type { PendingRequest } from '../../ts/kv/pending-request.js';
+import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';

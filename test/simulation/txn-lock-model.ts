@@ -2,7 +2,7 @@
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
-import { decodeTxnPayloadHeader, decodeLockRequests } from '../../ts/proto/txn.js';
+import { decodeLockRequests, decodeTxnPayloadHeader } from '../../ts/proto/txn.js';
 import { containsKey, hex, type ShardRange } from './shard-range.js';
 
 const LOCK_ID_BYTES = 16;
@@ -41,10 +41,16 @@ export class TxnLockModel {
     if (command.key.length === 0) return true;
     const [{ kind }, key] = [command, hex(command.key)];
     if (!containsKey(range, key))
-      return inCrossShardBatch && [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key));
+      return (
+        inCrossShardBatch &&
+        [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key))
+      );
     if (kind === COMMAND.deleteRange) {
       const end = hex(command.value);
-      return (range.end === '' || end <= range.end) && !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end);
+      return (
+        (range.end === '' || end <= range.end) &&
+        !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end)
+      );
     }
     return NEVER_BLOCKED_KINDS.includes(kind) || !this.#lockedKeys.includes(key);
   }

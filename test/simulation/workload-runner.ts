@@ -8,11 +8,18 @@ import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-cloc
 import type { ClientNetwork } from './client-network.js';
 import { HttpClient } from './http-client.js';
 import { toHttpRequest } from './http-requests.js';
-import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
-import type { RunOptions } from './options.js';
-import { clientAddressOf } from './node.js';
 import { Violation } from './invariant-checker.js';
-import { type CallerState, recordFailure, maxRevisionOf, type Store, type WorkloadRequest, type Workload } from './workload.js';
+import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
+import { clientAddressOf } from './node.js';
+import type { RunOptions } from './options.js';
+import {
+  type CallerState,
+  maxRevisionOf,
+  recordFailure,
+  type Store,
+  type Workload,
+  type WorkloadRequest,
+} from './workload.js';
 
 export interface WorkloadRunnerDeps {
   readonly options: RunOptions;
@@ -117,7 +124,7 @@ export class WorkloadRunner {
       const deadline = this.#deps.time.now() + FIND_LEADER_TIMEOUT_MS;
       let succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
       while (!succeeded && client.discoversNodes && this.#deps.time.now() < deadline) {
-        // a failure may take no virtual time
+        // A failure may take no virtual time.
         await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve));
         succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
       }
@@ -152,7 +159,12 @@ export class WorkloadRunner {
   /**
    * Makes one call and records it in the history. Returns whether it succeeded. Rethrows any error but `EraftError`.
    */
-  async call(client: WorkloadClient, caller: number, request: WorkloadRequest, state: CallerState = { revision: 0 }): Promise<boolean> {
+  async call(
+    client: WorkloadClient,
+    caller: number,
+    request: WorkloadRequest,
+    state: CallerState = { revision: 0 },
+  ): Promise<boolean> {
     const { time, trace } = this.#deps;
     const history = this.#deps.history();
     const op = history.call(caller, request.input, time.now());
@@ -210,7 +222,10 @@ class SimulatedClient implements WorkloadClient {
     try {
       const output = await request.call(store);
       if (this.#deps.history() !== this.#connectedHistory)
-        throw new Violation('OneCluster', `client ${this.id} got a response from a recreated cluster without reconnecting`);
+        throw new Violation(
+          'OneCluster',
+          `client ${this.id} got a response from a recreated cluster without reconnecting`,
+        );
       return output;
     } catch (error) {
       if (isWrongCluster(error) && this.#store === store) {

@@ -2,7 +2,7 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/prng.js';
-import type { Change, Condition, HistoryRecorder, Input, Output, ObservedEntry } from './linearizability/history.js';
+import type { Change, Condition, HistoryRecorder, Input, ObservedEntry, Output } from './linearizability/history.js';
 import { keysWrittenBy } from './linearizability/tasks.js';
 
 export type Store = KeyValue<string, string>;
@@ -111,7 +111,13 @@ export class Workload {
   #crossShardRead(): WorkloadRequest {
     const prng = this.#prng;
     if (prng.chance(0.1))
-      return scan({ first: this.#randomKey('l'), end: 'r~', reverse: prng.chance(0.3), snapshot: true, pageBytes: 1_024 });
+      return scan({
+        first: this.#randomKey('l'),
+        end: 'r~',
+        reverse: prng.chance(0.3),
+        snapshot: true,
+        pageBytes: 1_024,
+      });
     if (this.#lastTransaction !== null && prng.chance(0.4)) {
       const { keys, revision } = this.#lastTransaction;
       return prng.chance(0.5) ? get(keys, {}) : get([prng.pick(keys)], { stale: true, minRevision: revision });
@@ -122,7 +128,9 @@ export class Workload {
       input,
       call: async (store) => {
         const output = await call(store);
-        this.#lastReadConditions = keys.slice(0, 2).map((key, i) => ({ key, revision: output.entries?.[i]?.revision ?? 0 }));
+        this.#lastReadConditions = keys
+          .slice(0, 2)
+          .map((key, i) => ({ key, revision: output.entries?.[i]?.revision ?? 0 }));
         return output;
       },
     };

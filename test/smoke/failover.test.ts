@@ -37,7 +37,11 @@ function overCli(endpoints: readonly string[]): KvInterface {
 }
 
 /** Asserts that every interface reads the values that were written to `keys` in `phase`. */
-async function assertVisible(interfaces: Readonly<Record<string, KvInterface>>, keys: readonly string[], phase: string) {
+async function assertVisible(
+  interfaces: Readonly<Record<string, KvInterface>>,
+  keys: readonly string[],
+  phase: string,
+) {
   for (const [reader, { get }] of Object.entries(interfaces)) {
     const values = await Promise.all(keys.map((key) => get(key)));
     assert.deepEqual(

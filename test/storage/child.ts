@@ -2,7 +2,7 @@
 // argument selects.
 import { Worker } from 'node:worker_threads';
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import { GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { GROUP, putBatch, StorageDriver } from '../support/storage.js';
 
 const [, , dir = '', scenario = ''] = process.argv;
 process.exitCode = COMMAND.put === 1 ? 0 : 99;

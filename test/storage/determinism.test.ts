@@ -6,7 +6,7 @@ import { seededRandom } from '../../ts/base/random.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { u32At } from '../../ts/proto/integers.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
-import { encodePart, StorageDriver, putBatch } from '../support/storage.js';
+import { encodePart, putBatch, StorageDriver } from '../support/storage.js';
 
 /** Enough keys to overflow the block cache. */
 const KEYS = 3_000;

@@ -4,10 +4,16 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { deleteMemoryDisk, setMemoryDiskCapacity, corruptMemoryDisk, type Storage, type StorageOptions } from '../../ts/storage/index.js';
+import {
+  corruptMemoryDisk,
+  deleteMemoryDisk,
+  type Storage,
+  type StorageOptions,
+  setMemoryDiskCapacity,
+} from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
-import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -50,7 +56,10 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   const offset = damaged.indexOf('value-7');
   damaged[offset] = (damaged[offset] ?? 0) ^ 1;
   writeFileSync(segment, damaged);
-  await assert.rejects(StorageDriver.open({ dir }), goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(
+    StorageDriver.open({ dir }),
+    goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+  );
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
   const fixture = await StorageDriver.open({ dir });
@@ -64,14 +73,20 @@ test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async 
   const store = join(dir, 'store');
   const manifest = readdirSync(store).find((name) => name.startsWith('MANIFEST')) ?? '';
   writeFileSync(join(store, manifest), 'no manifest');
-  await assert.rejects(StorageDriver.open({ dir }), goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(
+    StorageDriver.open({ dir }),
+    goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+  );
 });
 
 test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = makeTempDir(t);
   await populate(dir);
   rmSync(join(dir, 'log'), { recursive: true });
-  await assert.rejects(StorageDriver.open({ dir }), goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(
+    StorageDriver.open({ dir }),
+    goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
+  );
 });
 
 test('after a power loss, every entry that was reported as durable is recovered', async () => {
@@ -88,10 +103,14 @@ test('after a power loss, every entry that was reported as durable is recovered'
     fixture.storage.crash(seed);
     assert.equal(fixture.storage.poll().failureCode, 12);
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
-    assert.ok(reopened.lastIndex >= durable && reopened.lastIndex <= seed, `${durable} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`);
+    assert.ok(
+      reopened.lastIndex >= durable && reopened.lastIndex <= seed,
+      `${durable} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`,
+    );
     reopened.storage.stateMachine.apply(GROUP, reopened.lastIndex, false, true);
     runUntilIdle(reopened.storage);
-    for (let n = 0; n < reopened.lastIndex; n++) assert.equal(reopened.getCached(`key-${n}`), `value-${n}`, `seed ${seed}`);
+    for (let n = 0; n < reopened.lastIndex; n++)
+      assert.equal(reopened.getCached(`key-${n}`), `value-${n}`, `seed ${seed}`);
     await reopened.close();
     deleteMemoryDisk(name);
   }
@@ -148,7 +167,13 @@ async function trace(seed: number): Promise<string> {
       if ((n * seed) % 3 === 0) lines.push(`step ${fixture.storage.step()}`);
       if (n % 5 === 0) fixture.storage.stateMachine.apply(GROUP, fixture.storage.poll().durableSeq, true, true);
       if (n % 11 === 0) fixture.storage.stateMachine.flush();
-      lines.push(JSON.stringify([fixture.storage.poll(), fixture.storage.stateMachine.appliedIndex(GROUP), fixture.takeResults().length]));
+      lines.push(
+        JSON.stringify([
+          fixture.storage.poll(),
+          fixture.storage.stateMachine.appliedIndex(GROUP),
+          fixture.takeResults().length,
+        ]),
+      );
       if (fixture.storage.poll().failureCode !== 0) break;
       if (n === 20 && incarnation === 1) fixture.storage.failOperation(2, 'power-loss');
     }
@@ -221,8 +246,14 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     if (!repair) fixture.storage.setRepaired(GROUP);
     await fixture.close();
   }
-  const quarantinedFile = readdirSync(log).find((fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'));
-  assert.deepEqual(readFileSync(join(log, quarantinedFile ?? '')), damaged, 'the corrupt segment must be kept for inspection');
+  const quarantinedFile = readdirSync(log).find(
+    (fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'),
+  );
+  assert.deepEqual(
+    readFileSync(join(log, quarantinedFile ?? '')),
+    damaged,
+    'the corrupt segment must be kept for inspection',
+  );
   const fixture = await StorageDriver.open({ dir });
   assert.equal(fixture.storage.recoveredGroups()[0]?.damaged, undefined);
   await fixture.writeAndApply(putBatch({ more: 'value' }));

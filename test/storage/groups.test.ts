@@ -7,7 +7,7 @@ import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { makeTempDir, encodePart, GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { encodePart, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 /** A node id that needs more than 32 bits. */
@@ -67,14 +67,19 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.deepEqual(stateMachine.keyRange(2)?.start, bytes('m'));
   assert.equal(stateMachine.getCached(GROUP, bytes('z'), new Uint8Array(8)), CACHED_READ.notInMemory);
   assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
-  assert.deepEqual([await readErrorCode(fixture, GROUP, 'a'), await readErrorCode(fixture, GROUP, 'z')], [undefined, 'ERAFT_NOT_HERE']);
+  assert.deepEqual(
+    [await readErrorCode(fixture, GROUP, 'a'), await readErrorCode(fixture, GROUP, 'z')],
+    [undefined, 'ERAFT_NOT_HERE'],
+  );
   await fixture.writeAndApply(putBatch({ b: '1', z: '3' }));
   const [result] = fixture.takeResults();
   assert.equal(new ResultReader(result?.batches[0] as Uint8Array).status, BATCH_STATUS.wrongShard);
 
   await fixture.close();
   fixture = await StorageDriver.open({ dir });
-  const groups = fixture.storage.recoveredGroups().map((state) => [state.group, state.vote, state.compactedIndex, state.conf]);
+  const groups = fixture.storage
+    .recoveredGroups()
+    .map((state) => [state.group, state.vote, state.compactedIndex, state.conf]);
   assert.deepEqual(groups.at(-1), [2, NODE_ID, 2, CONF]);
 
   fixture.storage.removeReplica(2, NODE_ID, 9);

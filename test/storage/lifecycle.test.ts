@@ -11,7 +11,7 @@ import { MiB } from '../../ts/base/limits.js';
 import { openStorage, type Storage } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
-import { makeTempDir, StorageDriver, putBatch, SMALL_STORAGE_OPTIONS } from '../support/storage.js';
+import { makeTempDir, putBatch, SMALL_STORAGE_OPTIONS, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
@@ -45,7 +45,10 @@ test('storage opens with default options, close() is idempotent, and later calls
   assert.equal(storage.poll().failureCode, 12);
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
   assert.throws(() => storage.stateMachine.appliedIndex(1), errorWithCode('ERAFT_CLOSED'));
-  assert.throws(() => storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array(0), 0), errorWithCode('ERAFT_CLOSED'));
+  assert.throws(
+    () => storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array(0), 0),
+    errorWithCode('ERAFT_CLOSED'),
+  );
   assert.throws(() => storage.stats(), errorWithCode('ERAFT_CLOSED'));
 });
 
@@ -60,7 +63,8 @@ test('a second open in the same process fails, and exactly one of several concur
   const outcomes = await Promise.allSettled([open(dir), open(dir), open(dir)]);
   const opened = outcomes.filter((outcome) => outcome.status === 'fulfilled');
   assert.equal(opened.length, 1);
-  for (const outcome of outcomes) if (outcome.status === 'rejected') assert.ok(errorWithCode('ERAFT_DATA_LOCKED')(outcome.reason));
+  for (const outcome of outcomes)
+    if (outcome.status === 'rejected') assert.ok(errorWithCode('ERAFT_DATA_LOCKED')(outcome.reason));
   await opened[0]?.value.close();
   await (await open(dir)).close();
 });

@@ -9,8 +9,14 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { RECORD_INFO, RECORD_INFO_LENGTH, CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { makeTempDir, encodePart, GROUP, StorageDriver, putBatch, fullScanRequest } from '../support/storage.js';
+import {
+  CACHED_READ,
+  RECORD_HEADER_BYTES,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
+  RECORD_KINDS,
+} from '../../ts/storage/index.js';
+import { encodePart, fullScanRequest, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
@@ -56,7 +62,11 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
 
 test('inspect reports the offset of the first invalid record, and rejects an output array that is too small', async (t) => {
   const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const records = Buffer.concat([fixture.buildRecord(putBatch({ a: '1' })), fixture.buildRecord(), fixture.buildRecord(putBatch({ b: '2' }))]);
+  const records = Buffer.concat([
+    fixture.buildRecord(putBatch({ a: '1' })),
+    fixture.buildRecord(),
+    fixture.buildRecord(putBatch({ b: '2' })),
+  ]);
   const first = records.length - fixture.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
   assert.equal(fixture.storage.log.inspectRecords(records, 0, records.length, out), 3);
@@ -67,7 +77,10 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   }
   assert.equal(fixture.storage.log.inspectRecords(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
   const tooSmall = new Float64Array(2 * RECORD_INFO_LENGTH);
-  assert.throws(() => fixture.storage.log.inspectRecords(records, 0, records.length, tooSmall), errorWithCode('ERAFT_BAD_REQUEST'));
+  assert.throws(
+    () => fixture.storage.log.inspectRecords(records, 0, records.length, tooSmall),
+    errorWithCode('ERAFT_BAD_REQUEST'),
+  );
   await fixture.close();
 });
 
@@ -97,7 +110,11 @@ test('invalid arguments are rejected without side effects', async (t) => {
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), badRequest);
   assert.throws(() => log.compact(GROUP, Number.NaN), badRequest);
   assert.throws(() => stateMachine.apply(GROUP, -1, true, true), badRequest);
-  assert.throws(() => stateMachine.read(GROUP, record, 0, 8, record, 8), badRequest, 'overlapping input and output must be rejected');
+  assert.throws(
+    () => stateMachine.read(GROUP, record, 0, 8, record, 8),
+    badRequest,
+    'overlapping input and output must be rejected',
+  );
   assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), badRequest);
   assert.equal(fixture.storage.poll().queuedBytes, 0);
   assert.equal(fixture.storage.poll().failureCode, 0);
@@ -112,7 +129,11 @@ test('reads from memory return synchronously, and scans and log fetches return a
   const out = new Uint8Array(4096);
   const needed = -stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
-  assert.equal(stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0), needed, 'only the first response fits');
+  assert.equal(
+    stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0),
+    needed,
+    'only the first response fits',
+  );
   assert.ok(stateMachine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
@@ -195,7 +216,12 @@ test('a flush advances the flushed index, up to which the log may be compacted',
 });
 
 test('an overloaded WAL rejects records but still accepts hard state', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t), queueBytesMax: 1, mode: 'stepped', memoryDisk: t.name });
+  const fixture = await StorageDriver.open({
+    dir: makeTempDir(t),
+    queueBytesMax: 1,
+    mode: 'stepped',
+    memoryDisk: t.name,
+  });
   const record = fixture.buildRecord(putBatch({ a: '1' }));
   fixture.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
   const next = fixture.buildRecord(putBatch({ a: '2' }));
@@ -209,7 +235,9 @@ test('an overloaded WAL rejects records but still accepts hard state', async (t)
 
 test('the error codes in Rust match those in TypeScript', () => {
   const source = readFileSync(join(import.meta.dirname, PACKAGE_ROOT, 'native/core/src/engine/error.rs'), 'utf8');
-  const numbers = new Map([...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wireCode]) => [name, Number(wireCode)]));
+  const numbers = new Map(
+    [...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wireCode]) => [name, Number(wireCode)]),
+  );
   const names = new Map([...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]));
   assert.ok(numbers.size > 10);
   assert.equal(numbers.size, names.size);

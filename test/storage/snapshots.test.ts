@@ -16,13 +16,21 @@ import {
   type Snapshot,
   type Storage,
 } from '../../ts/storage/index.js';
-import { makeTempDir, GROUP, StorageDriver, putBatch, SMALL_STORAGE_OPTIONS, fullScanRequest } from '../support/storage.js';
+import {
+  fullScanRequest,
+  GROUP,
+  makeTempDir,
+  putBatch,
+  SMALL_STORAGE_OPTIONS,
+  StorageDriver,
+} from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 const CLUSTER = '0123456789abcdef0123456789abcdef';
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 
-const open = (dir: string, nodeId: number): Promise<StorageDriver> => StorageDriver.open({ dir, nodeId, bootstrapId: CLUSTER });
+const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
+  StorageDriver.open({ dir, nodeId, bootstrapId: CLUSTER });
 
 /** Scans the store and returns its entries as `key=value`. */
 async function entriesOf(fixture: StorageDriver): Promise<string[]> {
@@ -62,7 +70,12 @@ async function createSnapshot(fixture: StorageDriver): Promise<Snapshot> {
  * Sends up to `chunksMax` chunks, starting with the one that the receiver requests. Returns the index of the next chunk
  * that the receiver needs.
  */
-async function sendChunks(from: StorageDriver, snapshot: Snapshot, to: StorageDriver, chunksMax = Number.POSITIVE_INFINITY): Promise<number> {
+async function sendChunks(
+  from: StorageDriver,
+  snapshot: Snapshot,
+  to: StorageDriver,
+  chunksMax = Number.POSITIVE_INFINITY,
+): Promise<number> {
   to.storage.snapshots.beginReceive(GROUP, snapshot, 2);
   let next = nextChunkIndex(await expectResponse(to, 2));
   for (let sent = 0; sent < chunksMax && next < snapshot.chunks; sent++) {
@@ -106,7 +119,10 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   assert.equal((await expectResponse(follower, 5)).length, 0);
   assert.deepEqual(follower.storage.digest(GROUP), leader.storage.digest(GROUP));
   assert.equal(follower.getCached('old'), undefined);
-  assert.deepEqual([follower.storage.stateMachine.appliedIndex(GROUP), follower.storage.log.compactedIndex(GROUP)], [40, 40]);
+  assert.deepEqual(
+    [follower.storage.stateMachine.appliedIndex(GROUP), follower.storage.log.compactedIndex(GROUP)],
+    [40, 40],
+  );
 
   follower.lastIndex = 40;
   follower.nextRevision = snapshot.nextRevision;
@@ -187,7 +203,14 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   const backupInfo = await inspectFiles(file);
   assert.ok(backupInfo.kind === 'snapshot');
   assert.deepEqual(
-    [backupInfo.founders, backupInfo.index, backupInfo.keys, backupInfo.sessions, backupInfo.nextRevision, backupInfo.conf],
+    [
+      backupInfo.founders,
+      backupInfo.index,
+      backupInfo.keys,
+      backupInfo.sessions,
+      backupInfo.nextRevision,
+      backupInfo.conf,
+    ],
     [CLUSTER, 3, 3, 0, 4, '01020304'],
   );
   const dir = join(makeTempDir(t), 'restored');
@@ -198,7 +221,10 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   const dirInfo = await inspectFiles(dir);
   assert.ok(dirInfo.kind === 'data');
   assert.deepEqual([dirInfo.backup, dirInfo.replica], [backupInfo.id, 5]);
-  assert.ok(![CLUSTER, options.bootstrapId].includes(dirInfo.founders), 'the restored cluster must have a new bootstrap id');
+  assert.ok(
+    ![CLUSTER, options.bootstrapId].includes(dirInfo.founders),
+    'the restored cluster must have a new bootstrap id',
+  );
   assert.deepEqual(
     [dirInfo.store?.[0]?.index, dirInfo.log?.groups[0]?.compactedIndex, dirInfo.log?.groups[0]?.conf],
     [3, 3, '0909'],
@@ -230,8 +256,19 @@ test('restoring a truncated or missing backup fails and creates no directory', a
 /** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
 async function openStepped(name: string, entries: number): Promise<Storage> {
   const entropy = '5a'.repeat(32);
-  const options = { dir: '/data', nodeId: 1, bootstrapId: CLUSTER, memoryDisk: name, mode: 'stepped', entropy } as const;
-  const storage = await openStorage({ ...SMALL_STORAGE_OPTIONS, ...options, onProgress: () => assert.fail('onProgress must not be called in stepped mode') });
+  const options = {
+    dir: '/data',
+    nodeId: 1,
+    bootstrapId: CLUSTER,
+    memoryDisk: name,
+    mode: 'stepped',
+    entropy,
+  } as const;
+  const storage = await openStorage({
+    ...SMALL_STORAGE_OPTIONS,
+    ...options,
+    onProgress: () => assert.fail('onProgress must not be called in stepped mode'),
+  });
   const slab = new Uint8Array(RECORD_HEADER_BYTES);
   for (let index = 1; index <= entries; index++) {
     storage.log.sealRecord(slab, 0, slab.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);

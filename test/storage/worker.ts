@@ -1,7 +1,7 @@
 // A worker thread for the storage tests. It either attaches to its parent's storage engine or opens its own.
 import { parentPort, workerData } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
-import { GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { GROUP, putBatch, StorageDriver } from '../support/storage.js';
 
 const { dir, how, token } = workerData as { dir?: string; how: string; token?: number };
 
@@ -10,7 +10,9 @@ if (token !== undefined) {
   // received.
   const fixture = StorageDriver.attach((onProgress) => attachStorage(token, onProgress));
   fixture.storage.stateMachine.apply(GROUP, 2, true, true);
-  await fixture.waitUntil(() => fixture.storage.stateMachine.appliedIndex(GROUP) >= 2 && fixture.storage.poll().resultsBytes > 0);
+  await fixture.waitUntil(
+    () => fixture.storage.stateMachine.appliedIndex(GROUP) >= 2 && fixture.storage.poll().resultsBytes > 0,
+  );
   fixture.storage.log.fetch(GROUP, 2, 2, 1 << 20, 5);
   const answers = await fixture.waitForResponses();
   const report = {

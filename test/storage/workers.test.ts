@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
-import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
 function startAttachedWorker(token: number): Worker {

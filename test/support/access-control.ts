@@ -63,7 +63,11 @@ export function authNodeTest(
       { ...SMALL_STORE_OPTIONS, auth: true, rootToken: ROOT_TOKEN, listen: peerAddress, logger },
       { environment: { unixMs: () => now } },
     );
-    const { address } = await store.serve({ listen: `127.0.0.1:${port}`, redis: `127.0.0.1:${redisPort}`, ...serveOptions });
+    const { address } = await store.serve({
+      listen: `127.0.0.1:${port}`,
+      redis: `127.0.0.1:${redisPort}`,
+      ...serveOptions,
+    });
     const cleanups: (() => unknown)[] = [];
     const node: AuthNode = {
       ...{ store, port, redisPort, address, peerAddress, logLines },

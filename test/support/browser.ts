@@ -38,15 +38,21 @@ export function createPageVisitor(): VisitPage {
     const violations: string[] = [];
     page.on('pageerror', (error) => violations.push(String(error.stack)));
     page.on('console', (message) => /Security Policy|Trusted/.test(message.text()) && violations.push(message.text()));
-    page.on('request', (request) => new URL(request.url()).origin === new URL(url).origin || violations.push(request.url()));
+    page.on(
+      'request',
+      (request) => new URL(request.url()).origin === new URL(url).origin || violations.push(request.url()),
+    );
     try {
       await page.goto(url);
       await body(page);
       if (!allowViolations) assert.deepEqual(violations, []);
     } catch (cause) {
-      throw new Error(`the visit failed; page errors and text: ${JSON.stringify([...violations, await page.textContent('body')]).slice(0, 3_000)}`, {
-        cause,
-      });
+      throw new Error(
+        `the visit failed; page errors and text: ${JSON.stringify([...violations, await page.textContent('body')]).slice(0, 3_000)}`,
+        {
+          cause,
+        },
+      );
     } finally {
       await page.close();
     }

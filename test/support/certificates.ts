@@ -5,7 +5,7 @@ import { connect as connectPlain } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { connect } from 'node:tls';
-import { issueCertificate, createAuthority, type CertificateSubject } from '../../ts/cli/certificate-authority.js';
+import { type CertificateSubject, createAuthority, issueCertificate } from '../../ts/cli/certificate-authority.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
@@ -15,11 +15,19 @@ export const ca = TRUSTED_CA.cert;
 export const EXPIRED = { days: -0.5 };
 export const ANY_LOCAL_PORT = '127.0.0.1:0';
 
-export async function issueClientCert(name: string, overrides: Partial<CertificateSubject> = {}, authority = TRUSTED_CA): Promise<Pems> {
+export async function issueClientCert(
+  name: string,
+  overrides: Partial<CertificateSubject> = {},
+  authority = TRUSTED_CA,
+): Promise<Pems> {
   return { ca, ...(await issueCertificate(authority, { name, hosts: [], days: 1, ...overrides })) };
 }
 
-export function issueNodeCert(id: number, overrides: Partial<CertificateSubject> = {}, authority = TRUSTED_CA): Promise<Pems> {
+export function issueNodeCert(
+  id: number,
+  overrides: Partial<CertificateSubject> = {},
+  authority = TRUSTED_CA,
+): Promise<Pems> {
   return issueClientCert(`eraft-node-${id}`, { hosts: ['127.0.0.1', 'localhost'], ...overrides }, authority);
 }
 
@@ -40,7 +48,11 @@ export async function writePemFiles(dir: string, pems: Partial<Pems>): Promise<P
  *
  * @param tls - The client's TLS settings, or undefined for a plain TCP connection.
  */
-export function sendAndReadReply(address: string, tls: Partial<Pems> | undefined, bytes: string | Uint8Array): Promise<string> {
+export function sendAndReadReply(
+  address: string,
+  tls: Partial<Pems> | undefined,
+  bytes: string | Uint8Array,
+): Promise<string> {
   const hostPort = parseHostPort(address);
   const socket = tls === undefined ? connectPlain(hostPort) : connect({ ...hostPort, ...tls });
   socket.write(bytes);

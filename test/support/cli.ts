@@ -37,5 +37,10 @@ export async function eraft(args: readonly string[], options: RunOptions = {}): 
   child.stdin.end(options.input ?? '');
   const [code] = (await once(child, 'close')) as [number | null];
   const stdoutBytes = Buffer.concat(stdoutChunks);
-  return { code, stdoutBytes, stdout: stdoutBytes.toString('utf8'), stderr: Buffer.concat(stderrChunks).toString('utf8') };
+  return {
+    code,
+    stdoutBytes,
+    stdout: stdoutBytes.toString('utf8'),
+    stderr: Buffer.concat(stderrChunks).toString('utf8'),
+  };
 }

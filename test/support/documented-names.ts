@@ -33,5 +33,8 @@ export function assertOptionsExist(line: string): void {
 
 /** Returns whether `command` or any of its subcommands has the option `name`. */
 export function isKnownOption(name: string, command = PROGRAM): boolean {
-  return command.options.some(({ long }) => long === name) || command.commands.some((candidate) => isKnownOption(name, candidate));
+  return (
+    command.options.some(({ long }) => long === name) ||
+    command.commands.some((candidate) => isKnownOption(name, candidate))
+  );
 }

@@ -59,7 +59,9 @@ function mask(text: string): string {
 
 function parse(text: string): Map<string, string> {
   const sections = text.split(/^=== /m).slice(1);
-  return new Map(sections.map((section) => [section.split('\n', 1)[0] ?? '', section.slice(section.indexOf('\n') + 1).trimEnd()]));
+  return new Map(
+    sections.map((section) => [section.split('\n', 1)[0] ?? '', section.slice(section.indexOf('\n') + 1).trimEnd()]),
+  );
 }
 
 function format(sections: ReadonlyMap<string, string>): string {

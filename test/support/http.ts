@@ -6,15 +6,15 @@ import { WebSocket } from 'ws';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type {
-  ConnectionEvents,
-  HttpBackend,
   BackendHandlers,
   BackendKind,
   BackendOptions,
   BackendRequest,
   BackendResponse,
-} from '../../ts/server/fronts/backend.js';
-import { openBackend } from '../../ts/server/fronts/open-backend.js';
+  ConnectionEvents,
+  HttpBackend,
+} from '../../ts/server/backends/backend.js';
+import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { RequestMemory } from '../../ts/server/request-memory.js';
 
 /**
@@ -71,7 +71,11 @@ export async function http(port: number, path: string, options: HttpRequestOptio
   }
 }
 
-export async function httpJson<T>(port: number, path: string, options: HttpRequestOptions = {}): Promise<HttpResponse & { json: T }> {
+export async function httpJson<T>(
+  port: number,
+  path: string,
+  options: HttpRequestOptions = {},
+): Promise<HttpResponse & { json: T }> {
   const response = await http(port, path, options);
   return { ...response, json: JSON.parse(response.body.toString()) as T };
 }
@@ -113,7 +117,11 @@ export class TestWebSocket {
   }
 
   /** Attempts a WebSocket upgrade that the server must reject, and returns the HTTP status. */
-  static async rejectedUpgradeStatus(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<number> {
+  static async rejectedUpgradeStatus(
+    port: number,
+    path = '/v1/ws',
+    headers: Record<string, string> = {},
+  ): Promise<number> {
     const ws = new WebSocket(`ws://127.0.0.1:${port}${path}`, { headers });
     ws.on('error', () => undefined);
     const [request, response] = await once(ws, 'unexpected-response');

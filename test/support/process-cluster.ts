@@ -175,9 +175,7 @@ export class ProcessCluster {
       };
       child.stdout.on('data', onOutput);
       child.stderr.on('data', onOutput);
-      child.once('close', (code, signal) =>
-        reject(new Error(`node ${id} exited (${code ?? signal}):\n${node.log}`)),
-      );
+      child.once('close', (code, signal) => reject(new Error(`node ${id} exited (${code ?? signal}):\n${node.log}`)));
     });
     node.log = '';
     await listening;

@@ -26,12 +26,23 @@ const EMPTY = new Uint8Array(0);
 export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
   const builder = new Builder(256);
   const results = batch.results ?? [];
-  const data = wire.ResultBatch.createDataVector(builder, Buffer.concat(results.map((result) => result.value ?? EMPTY)));
+  const data = wire.ResultBatch.createDataVector(
+    builder,
+    Buffer.concat(results.map((result) => result.value ?? EMPTY)),
+  );
   wire.ResultBatch.startResultsVector(builder, results.length);
   for (const result of [...results].reverse()) {
     const length = result.valueLength ?? result.value?.length ?? 0;
     const [revision, number] = [BigInt(result.revision ?? 0), BigInt(result.number ?? 0)];
-    wire.CommandResult.createCommandResult(builder, result.status ?? 0, result.flags ?? 0, result.count ?? 0, length, revision, number);
+    wire.CommandResult.createCommandResult(
+      builder,
+      result.status ?? 0,
+      result.flags ?? 0,
+      result.count ?? 0,
+      length,
+      revision,
+      number,
+    );
   }
   const vector = builder.endVector();
   wire.ResultBatch.startResultBatch(builder);

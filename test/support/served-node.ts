@@ -1,6 +1,6 @@
 // Test fixture: a real node behind a real server, in a temporary data directory.
 import { KvNode } from '../../ts/kv/kv-node.js';
-import type { BackendKind } from '../../ts/server/fronts/backend.js';
+import type { BackendKind } from '../../ts/server/backends/backend.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { withTempDir } from './directories.js';
 

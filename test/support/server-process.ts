@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { cleanEnvironment, CLI_PATH } from './cli.js';
+import { CLI_PATH, cleanEnvironment } from './cli.js';
 
 /** The CLI to run, and additional environment variables for it. */
 export interface LaunchOptions {
@@ -33,7 +33,13 @@ export class ServerProcess {
     return ServerProcess.launch({ executable: CLI_PATH, env: {} }, dir, port, peerPort, ...extraArgs);
   }
 
-  static async launch(options: LaunchOptions, dir: string, port: number, peerPort: number, ...extraArgs: string[]): Promise<ServerProcess> {
+  static async launch(
+    options: LaunchOptions,
+    dir: string,
+    port: number,
+    peerPort: number,
+    ...extraArgs: string[]
+  ): Promise<ServerProcess> {
     const addresses = ['--listen', `127.0.0.1:${port}`, '--peer-listen', `127.0.0.1:${peerPort}`];
     const child = spawn(
       process.execPath,

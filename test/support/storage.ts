@@ -6,20 +6,20 @@ import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { MiB } from '../../ts/base/limits.js';
 import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
-  allocateWriteFrame,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
-  RESPONSE_HEADER_BYTES,
-  openStorage,
   BATCH_HEADER_BYTES,
+  openStorage,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
+  RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,
   type Storage,
   type StorageOptions,
@@ -143,7 +143,18 @@ export class StorageDriver {
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
-    const end = this.storage.log.sealRecord(slab, 0, offset, kind, GROUP, this.lastIndex, 1, 0, this.nextRevision, count);
+    const end = this.storage.log.sealRecord(
+      slab,
+      0,
+      offset,
+      kind,
+      GROUP,
+      this.lastIndex,
+      1,
+      0,
+      this.nextRevision,
+      count,
+    );
     assert.equal(end, slab.length);
     this.nextRevision += count;
     return slab;

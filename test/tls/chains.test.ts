@@ -17,10 +17,14 @@ storeTest('a node rejects its own certificate chain if its peers would reject it
   const issueCertificate = (name: string, issuer: string, ...extensions: string[]): string => {
     const baseArgs = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
     const issuerArgs = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
-    execFileSync('openssl', [...baseArgs.split(' '), ...issuerArgs, ...extensions.flatMap((extension) => ['-addext', extension])], {
-      cwd: dir,
-      stdio: 'pipe',
-    });
+    execFileSync(
+      'openssl',
+      [...baseArgs.split(' '), ...issuerArgs, ...extensions.flatMap((extension) => ['-addext', extension])],
+      {
+        cwd: dir,
+        stdio: 'pipe',
+      },
+    );
     return readFileSync(join(dir, `${name}.crt`), 'utf8');
   };
   const ca = issueCertificate('root', '', 'basicConstraints=CA:true');
@@ -30,8 +34,14 @@ storeTest('a node rejects its own certificate chain if its peers would reject it
     return loadTls({ ca, cert, key: join(dir, 'eraft-node-1.key') }, { hasPeers: true });
   };
   await loadWithIntermediate();
-  assertGolden('wrong key usage', await rejectionMessage(loadWithIntermediate('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'));
-  const constrained = await rejectionMessage(loadWithIntermediate('nameConstraints=permitted;DNS:other.test'), 'ERAFT_TLS');
+  assertGolden(
+    'wrong key usage',
+    await rejectionMessage(loadWithIntermediate('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'),
+  );
+  const constrained = await rejectionMessage(
+    loadWithIntermediate('nameConstraints=permitted;DNS:other.test'),
+    'ERAFT_TLS',
+  );
   assertGolden('name constraint', constrained.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'));
 });
 

@@ -16,13 +16,13 @@ import {
   ANY_LOCAL_PORT,
   ca,
   EXPIRED,
-  writePemFiles,
-  sendAndReadReply,
   issueClientCert,
   issueNodeCert,
   type Pems,
-  UNTRUSTED_CA,
   pollUntil,
+  sendAndReadReply,
+  UNTRUSTED_CA,
+  writePemFiles,
 } from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS } from '../support/http.js';
@@ -34,7 +34,8 @@ import { clientRejectionReason, maskDates } from './rejections.js';
 const assertGolden = goldenFile(import.meta.url);
 const LISTENERS = { listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT };
 const timeoutMs = 30_000;
-const get = (path: string, extraHeaders = ''): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${extraHeaders}\r\n`;
+const get = (path: string, extraHeaders = ''): string =>
+  `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${extraHeaders}\r\n`;
 const UPGRADE = get(
   '/v1/ws',
   'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
@@ -90,7 +91,10 @@ for (const server of HTTP_BACKENDS) {
 
 storeTest('a client accepts only a server certificate from its CA that is valid for the dialled host', async (open) => {
   const store = await open();
-  const { address } = await store.serve({ listen: ANY_LOCAL_PORT, tls: await issueNodeCert(1, { hosts: ['db.example'] }) });
+  const { address } = await store.serve({
+    listen: ANY_LOCAL_PORT,
+    tls: await issueNodeCert(1, { hosts: ['db.example'] }),
+  });
   await assertConnectRejected(address, { ca }, 'client: server certificate for another host');
   await assertConnectRejected(address, { ca: UNTRUSTED_CA.cert }, 'client: untrusted server');
   await assertConnectRejected(address, {}, 'client: untrusted server');
@@ -99,27 +103,32 @@ storeTest('a client accepts only a server certificate from its CA that is valid 
   assert.equal((await store.metrics()).tls?.name, 'eraft-node-1');
 });
 
-storeTest('with requireClientCert, every protocol rejects a missing, untrusted, expired or node certificate', async (open) => {
-  const store = await open({ tls: { ...(await issueNodeCert(1)), requireClientCert: true } });
-  const { address, redisAddress = '' } = await store.serve(LISTENERS);
-  const callers = [
-    [undefined, 'port: no TLS'],
-    [{ ca }, 'port: no client certificate'],
-    [await issueClientCert('alice', {}, UNTRUSTED_CA), 'port: untrusted certificate'],
-    [await issueClientCert('alice', EXPIRED), 'port: expired certificate'],
-    [await issueNodeCert(1), 'port: no client certificate'],
-  ] as const;
-  const probeAllProtocols = (tls: Partial<Pems> | undefined): Promise<string[]> =>
-    Promise.all([
-      ...[UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')].map((request) => sendAndReadReply(address, tls, request)),
-      sendAndReadReply(redisAddress, tls, 'PING\r\n'),
-    ]);
-  for (const [tls, label] of callers)
-    for (const response of await probeAllProtocols(tls)) assertGolden(label, clientRejectionReason(response));
-  for (const response of await probeAllProtocols(await issueClientCert('alice')))
-    assert.match(response, /^(HTTP\/1.1 (101|200|404)|\+PONG)/);
-  await assertConnectRejected(address, { ca }, 'client: no client certificate');
-});
+storeTest(
+  'with requireClientCert, every protocol rejects a missing, untrusted, expired or node certificate',
+  async (open) => {
+    const store = await open({ tls: { ...(await issueNodeCert(1)), requireClientCert: true } });
+    const { address, redisAddress = '' } = await store.serve(LISTENERS);
+    const callers = [
+      [undefined, 'port: no TLS'],
+      [{ ca }, 'port: no client certificate'],
+      [await issueClientCert('alice', {}, UNTRUSTED_CA), 'port: untrusted certificate'],
+      [await issueClientCert('alice', EXPIRED), 'port: expired certificate'],
+      [await issueNodeCert(1), 'port: no client certificate'],
+    ] as const;
+    const probeAllProtocols = (tls: Partial<Pems> | undefined): Promise<string[]> =>
+      Promise.all([
+        ...[UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')].map((request) =>
+          sendAndReadReply(address, tls, request),
+        ),
+        sendAndReadReply(redisAddress, tls, 'PING\r\n'),
+      ]);
+    for (const [tls, label] of callers)
+      for (const response of await probeAllProtocols(tls)) assertGolden(label, clientRejectionReason(response));
+    for (const response of await probeAllProtocols(await issueClientCert('alice')))
+      assert.match(response, /^(HTTP\/1.1 (101|200|404)|\+PONG)/);
+    await assertConnectRejected(address, { ca }, 'client: no client certificate');
+  },
+);
 
 storeTest('with access control, a client certificate authenticates its user on every protocol', async (open) => {
   const store = await open({ tls: await issueNodeCert(1), auth: true });
@@ -133,7 +142,12 @@ storeTest('with access control, a client certificate authenticates its user on e
   assert.match(await sendAndReadReply(address, alice, get('/v1/kv/a')), /^HTTP\/1.1 200/);
   assert.match(await sendAndReadReply(address, alice, get('/metrics')), /^HTTP\/1.1 403/);
   assert.match(await sendAndReadReply(redisAddress, alice, 'GET a\r\n'), /yes/);
-  for (const tls of [{ ca }, await issueClientCert('root'), await issueNodeCert(1), await issueClientCert('alice', {}, UNTRUSTED_CA)]) {
+  for (const tls of [
+    { ca },
+    await issueClientCert('root'),
+    await issueNodeCert(1),
+    await issueClientCert('alice', {}, UNTRUSTED_CA),
+  ]) {
     await assert.rejects(Client.connect(address, { tls, timeoutMs }), { code: /UNAUTHENTICATED|TLS/ });
     assert.match(await sendAndReadReply(address, tls, get('/v1/kv/a')), /^HTTP\/1.1 40[13]/);
     assert.match(await sendAndReadReply(redisAddress, tls, 'GET a\r\n'), /^-(NOAUTH|ERR ERAFT_TLS)/);
@@ -154,10 +168,16 @@ storeTest('while TLS is optional, plaintext clients are served and counted', asy
   await pollUntil(async () => (await store.metrics()).tls?.plainConnections === 0);
 });
 
-test('a client that disconnects during the handshake frees its slot without waiting for a timeout', { timeout: timeoutMs }, async () => {
+test('a client that disconnects during the handshake frees its slot without waiting for a timeout', {
+  timeout: timeoutMs,
+}, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await issueNodeCert(1), { clock });
-  const gate = tls.createAcceptor({ accepts: 'clients', onAccepted: () => assert.fail('the connection must not be accepted'), encodeRejection: String });
+  const gate = tls.createAcceptor({
+    accepts: 'clients',
+    onAccepted: () => assert.fail('the connection must not be accepted'),
+    encodeRejection: String,
+  });
   const server = createServer({ allowHalfOpen: true }, (socket) => gate.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
@@ -167,7 +187,9 @@ test('a client that disconnects during the handshake frees its slot without wait
   await once(server.close(), 'close');
 });
 
-test('when too many handshakes are pending, an idle one is evicted for the new connection', { timeout: timeoutMs }, async () => {
+test('when too many handshakes are pending, an idle one is evicted for the new connection', {
+  timeout: timeoutMs,
+}, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await issueNodeCert(1), { clock });
   const gate = tls.createAcceptor({

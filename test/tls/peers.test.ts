@@ -9,11 +9,21 @@ import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { ReplicatedStateMachine, type Store } from '../../ts/index.js';
 import { encodeMembersRequest } from '../../ts/proto/members.js';
-import { encodeJoinFrame, stampPeerFrameSequence, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { encodeJoinFrame, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
 import type { TlsOptions } from '../../ts/tls/options.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { ANY_LOCAL_PORT, ca, EXPIRED, sendAndReadReply, issueClientCert, issueNodeCert, type Pems, UNTRUSTED_CA, pollUntil } from '../support/certificates.js';
+import {
+  ANY_LOCAL_PORT,
+  ca,
+  EXPIRED,
+  issueClientCert,
+  issueNodeCert,
+  type Pems,
+  pollUntil,
+  sendAndReadReply,
+  UNTRUSTED_CA,
+} from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, rejectionMessage } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
@@ -94,7 +104,9 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
 
   // The hello is valid, so only the certificate can cause a rejection.
   const node1Hello = decodePeerHello(new Uint8Array(received[0] ?? []).slice(PEER_PREFIX_BYTES));
-  const hello = asFirstFrame(encodePeerHello({ ...node1Hello, node: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }));
+  const hello = asFirstFrame(
+    encodePeerHello({ ...node1Hello, node: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }),
+  );
   for (const [tls, label] of [...WITHOUT_CERTIFICATE, ...impostors])
     assertGolden(`incoming: ${label}`, peerRejectionReason(await sendAndReadReply(peers[1], tls, hello)));
   const idleSockets = Array.from({ length: 100 }, () => connect(parseHostPort(peers[1])).on('error', () => undefined));
@@ -117,14 +129,21 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
     return open({ dir: join(dir, listen), listen, join: endpoint, tls });
   };
 
-  const joinRequest = { type: 'join', id: 3, uid: '3'.repeat(16), address: await freeAddress(), ...toBuildInfo(BUILD) } as const;
+  const joinRequest = {
+    type: 'join',
+    id: 3,
+    uid: '3'.repeat(16),
+    address: await freeAddress(),
+    ...toBuildInfo(BUILD),
+  } as const;
   const joinFrame = asFirstFrame(encodeJoinFrame(PEER_FRAME.joinRequest, encodeMembersRequest(joinRequest)));
   for (const [tls, label] of [...WITHOUT_CERTIFICATE, ...(await impostorsOf(3))])
     assertGolden(`join request: ${label}`, peerRejectionReason(await sendAndReadReply(peers[1], tls, joinFrame)));
   const rejectionOf = (endpoint: string, tls: Pems | undefined): Promise<string> =>
     rejectionMessage(joinAt(endpoint, tls), 'ERAFT_TLS');
   const ports = Object.entries({ 'peer port': peers[1], 'client port': address });
-  for (const [port, endpoint] of ports) assertGolden(`join at the ${port}: no TLS`, await rejectionOf(endpoint, undefined));
+  for (const [port, endpoint] of ports)
+    assertGolden(`join at the ${port}: no TLS`, await rejectionOf(endpoint, undefined));
   const idInUse = await rejectionOf(address, await issueNodeCert(2));
   assertMentions(idInUse, 'eraft cert node 3');
   assertGolden('join: certificate of a member', idInUse);
@@ -154,7 +173,13 @@ storeTest('a replicated state machine with TLS commits proposals and rejects pla
     restore: async () => undefined,
   });
   const start = async (id: number) =>
-    ReplicatedStateMachine.open({ dir: join(dir, `${id}`), id, peers, tls: await issueNodeCert(id), stateMachine: stateMachine() });
+    ReplicatedStateMachine.open({
+      dir: join(dir, `${id}`),
+      id,
+      peers,
+      tls: await issueNodeCert(id),
+      stateMachine: stateMachine(),
+    });
   const both = await Promise.all([start(1), start(2)]);
   await using one = both[0];
   await using _two = both[1];

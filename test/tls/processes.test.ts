@@ -4,7 +4,7 @@ import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
-import { sendAndReadReply, pollUntil } from '../support/certificates.js';
+import { pollUntil, sendAndReadReply } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
@@ -58,7 +58,16 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
     const start = async (id: number, ...extraFlags: string[]): Promise<void> => {
       servers.set(
         id,
-        await ServerProcess.start(join(dir, `${id}`), portOf(id), portOf(id + 3), '--id', `${id}`, '--peers', peers, ...extraFlags),
+        await ServerProcess.start(
+          join(dir, `${id}`),
+          portOf(id),
+          portOf(id + 3),
+          '--id',
+          `${id}`,
+          '--peers',
+          peers,
+          ...extraFlags,
+        ),
       );
     };
     const restartAll = async (client: Client, ...extraFlags: string[]): Promise<void> => {
@@ -87,7 +96,8 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
       const { stderr } = await eraft(['status', '-e', endpoints.split(',')[0] ?? '']);
       assertMentions(stderr, '--tls-ca');
       assertGolden('CLI without TLS', stderr);
-      const plaintextResponse = (port: number): Promise<string> => sendAndReadReply(`127.0.0.1:${port}`, undefined, 'hello');
+      const plaintextResponse = (port: number): Promise<string> =>
+        sendAndReadReply(`127.0.0.1:${port}`, undefined, 'hello');
       for (const id of IDS) {
         assertGolden('client port', clientRejectionReason(await plaintextResponse(portOf(id))));
         assertGolden('peer port', peerRejectionReason(await plaintextResponse(portOf(id + 3))));

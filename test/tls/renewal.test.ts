@@ -14,14 +14,14 @@ import {
   ANY_LOCAL_PORT,
   ca,
   EXPIRED,
-  writePemFiles,
-  sendAndReadReply,
+  fetchServerCert,
   issueClientCert,
   issueNodeCert,
   pemPathsIn,
-  fetchServerCert,
-  UNTRUSTED_CA,
   pollUntil,
+  sendAndReadReply,
+  UNTRUSTED_CA,
+  writePemFiles,
 } from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS } from '../support/http.js';
@@ -85,7 +85,11 @@ describe('renewal', { concurrency: true }, () => {
       };
       await mount('0');
       const store = await open({ dir: join(dir, 'data'), tls: pemPathsIn(join(dir, 'now')) });
-      const { address, redisAddress = '' } = await store.serve({ listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT, server });
+      const { address, redisAddress = '' } = await store.serve({
+        listen: ANY_LOCAL_PORT,
+        redis: ANY_LOCAL_PORT,
+        server,
+      });
       await using client = await Client.connect(address, { tls: { ca }, timeoutMs: 30_000, silenceMs: 30_000 });
       const states: string[] = [];
       client.on('state', (state) => states.push(state));
@@ -149,7 +153,10 @@ describe('renewal', { concurrency: true }, () => {
       }
       await client.put('a', 'c');
       await pollUntil(() => thief.destroyed);
-      assertGolden('caller of the old CA', clientRejectionReason(await sendAndReadReply(redisAddress, stolen, 'PING\r\n')));
+      assertGolden(
+        'caller of the old CA',
+        clientRejectionReason(await sendAndReadReply(redisAddress, stolen, 'PING\r\n')),
+      );
       const oldNode = { ...(await issueNodeCert(2)), ca: BOTH_CAS };
       assertGolden('caller of the old CA', peerRejectionReason(await sendAndReadReply(peers[1], oldNode, 'hello')));
     },

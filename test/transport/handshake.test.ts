@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
-import { validateHello, type LocalView } from '../../ts/transport/handshake.js';
+import { type LocalView, validateHello } from '../../ts/transport/handshake.js';
 import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -13,7 +13,16 @@ const LEVEL = BUILD.levels[0];
 
 function localView(overrides: Partial<LocalView>): LocalView {
   const memberUid = (id: number) => (id === 1 ? 'new' : undefined);
-  return { bootstrapId: 'f', clusterId: '', nodeId: 1, uid: 'new', highestNodeId: 1, level: LEVEL, memberUid, ...overrides };
+  return {
+    bootstrapId: 'f',
+    clusterId: '',
+    nodeId: 1,
+    uid: 'new',
+    highestNodeId: 1,
+    level: LEVEL,
+    memberUid,
+    ...overrides,
+  };
 }
 
 function hello(overrides: Partial<PeerHello>): PeerHello {

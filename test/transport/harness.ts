@@ -7,8 +7,8 @@ import { stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { validateHello } from '../../ts/transport/handshake.js';
 import type { NetworkHandler } from '../../ts/transport/network.js';
+import type { PeerError, Refusal } from '../../ts/transport/peer-error.js';
 import { TcpNetwork } from '../../ts/transport/tcp-network.js';
-import type { Refusal, PeerError } from '../../ts/transport/peer-error.js';
 
 const WAIT_TIMEOUT_MS = 20_000;
 
@@ -69,7 +69,14 @@ export class RecordingHandler implements NetworkHandler {
     const { bootstrapId, cluster: clusterId, node, uid } = this.ownHello;
     return validateHello(
       {
-        ...{ bootstrapId, clusterId, nodeId: node, uid, highestNodeId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
+        ...{
+          bootstrapId,
+          clusterId,
+          nodeId: node,
+          uid,
+          highestNodeId: 0xffff_ffff,
+          level: { number: 1, since: '1.0.0' },
+        },
         memberUid: (id) => this.members.get(id),
       },
       peerHello,
@@ -149,7 +156,12 @@ export interface TestNode {
 }
 
 /** Creates a network for node `id`, without starting it. By default it listens on an ephemeral port. */
-export function createTestNode(id: number, handler = new RecordingHandler(id), queueBytesMax = 1 << 20, listen = '127.0.0.1:0'): TestNode {
+export function createTestNode(
+  id: number,
+  handler = new RecordingHandler(id),
+  queueBytesMax = 1 << 20,
+  listen = '127.0.0.1:0',
+): TestNode {
   const logger = new RecordingLogger();
   // Connections to these placeholders are refused. Tests set the real addresses later.
   const unreachablePeers = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));

@@ -18,8 +18,20 @@ class TermRecorder implements NetworkHandler {
 
   hello(to: number): PeerHello {
     const names = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
-    const incarnations = { incarnation: '1'.repeat(16), knownIncarnations: [], confirmedIncarnation: null, members: [], nextId: 0 };
-    const identity = { node: this.#id, uid: `${this.#id}`.padStart(16, '0'), to, isUninitialized: false, knownUid: null };
+    const incarnations = {
+      incarnation: '1'.repeat(16),
+      knownIncarnations: [],
+      confirmedIncarnation: null,
+      members: [],
+      nextId: 0,
+    };
+    const identity = {
+      node: this.#id,
+      uid: `${this.#id}`.padStart(16, '0'),
+      to,
+      isUninitialized: false,
+      knownUid: null,
+    };
     return {
       version: '1.2.3',
       levelMax: 1,

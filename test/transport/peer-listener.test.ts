@@ -19,7 +19,13 @@ test('retrying to bind an unavailable address does not leak event listeners', as
     };
     const clock: Clock = { now: () => 0, after, endOfTurn: setImmediate };
     // An address that is reserved for documentation (RFC 5737), and so is never local.
-    const options = { listen: '203.0.113.1:4000', clock, logger: SILENT_LOGGER, keepAlive: false, events: {} as ConnectionEvents };
+    const options = {
+      listen: '203.0.113.1:4000',
+      clock,
+      logger: SILENT_LOGGER,
+      keepAlive: false,
+      events: {} as ConnectionEvents,
+    };
     void new PeerListener({ ...options, onListenStatus: () => undefined }).open();
   });
   await done;

@@ -7,7 +7,16 @@ import { test } from 'node:test';
 import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
 import { encodePeerHello, encodePeerRefusal } from '../../ts/proto/peer-hello.js';
 import type { PeerError } from '../../ts/transport/peer-error.js';
-import { closeAll, dial, startFakePeer, startAndConnect, RecordingHandler, createTestNode, uidOf, toWireBytes } from './harness.js';
+import {
+  closeAll,
+  createTestNode,
+  dial,
+  RecordingHandler,
+  startAndConnect,
+  startFakePeer,
+  toWireBytes,
+  uidOf,
+} from './harness.js';
 
 const forwardFrame = (request: number, tail: string): Uint8Array =>
   encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs: 1 }, Buffer.from(tail));
@@ -77,14 +86,22 @@ test('frames of every size up to the limit arrive intact', async () => {
 });
 
 const rejections: readonly [name: string, host: RecordingHandler, code: string][] = [
-  ['a different bootstrap id', new RecordingHandler(2, { bootstrapId: 'd'.repeat(32), cluster: '' }), 'ERAFT_WRONG_CLUSTER'],
+  [
+    'a different bootstrap id',
+    new RecordingHandler(2, { bootstrapId: 'd'.repeat(32), cluster: '' }),
+    'ERAFT_WRONG_CLUSTER',
+  ],
   ['a different cluster id', new RecordingHandler(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],
   ['a version that does not support the feature level', new RecordingHandler(2, { levelMax: 0 }), 'ERAFT_VERSION'],
   ['a different node id than the one that was dialled', new RecordingHandler(3), 'ERAFT_CONFIG'],
   ['the id of the local node', new RecordingHandler(1, { uid: uidOf(9) }), 'ERAFT_CONFIG'],
   ['the id and uid of the local node', new RecordingHandler(1), 'ERAFT_CONFIG'],
   ['a uid that differs from the recorded one', new RecordingHandler(2, { uid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
-  ['a different uid on record for the local node', new RecordingHandler(2, { knownUid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
+  [
+    'a different uid on record for the local node',
+    new RecordingHandler(2, { knownUid: uidOf(9) }),
+    'ERAFT_REPLICA_UNKNOWN',
+  ],
 ];
 for (const [name, handler, code] of rejections) {
   test(`a hello with ${name} is rejected, and the error is not reported repeatedly`, async () => {
@@ -97,7 +114,9 @@ for (const [name, handler, code] of rejections) {
     await a.handler.waitForPeerError(code);
     if (handler.ownHello.node === 2) await b.handler.waitForPeerError(code);
     a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
-    const count = a.handler.events.filter((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.code === code).length;
+    const count = a.handler.events.filter(
+      (n) => n.kind === 'peerError' && (n.value as PeerError | null)?.code === code,
+    ).length;
     assert.ok(count <= 2, `the error was reported ${count} times`);
     assert.ok(!a.network.connected(2) && !b.network.connected(1));
     assert.ok(!a.handler.events.some((n) => n.kind === 'hello' && n.id === 2));
@@ -105,7 +124,8 @@ for (const [name, handler, code] of rejections) {
   });
 }
 
-const hello = (overrides: object = {}): Uint8Array => encodePeerHello({ ...new RecordingHandler(2).hello(1), ...overrides });
+const hello = (overrides: object = {}): Uint8Array =>
+  encodePeerHello({ ...new RecordingHandler(2).hello(1), ...overrides });
 
 function patched(frame: Uint8Array, offset: number, value: number): Uint8Array {
   const copy = toWireBytes(frame);
@@ -134,7 +154,9 @@ for (const [name, bytes] of invalidInputs) {
     socket.resume();
     socket.write(bytes);
     await once(socket, 'close');
-    assert.ok(!a.handler.events.some((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.source === 'them'));
+    assert.ok(
+      !a.handler.events.some((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.source === 'them'),
+    );
     await closeAll(a, b);
   });
 }
@@ -153,7 +175,9 @@ test('invalid frames from a dialled peer are counted and logged once, and the no
     });
   };
   let connections = 0;
-  const { server, address } = await startFakePeer((socket) => respond(socket, connections++ === 0 ? 'truncated' : 'garbage'));
+  const { server, address } = await startFakePeer((socket) =>
+    respond(socket, connections++ === 0 ? 'truncated' : 'garbage'),
+  );
   await a.network.start(a.handler);
   a.network.setAddress(2, address);
   while (connections < 4) await once(server, 'connection');
@@ -196,7 +220,8 @@ test('if a peer stops reading, its queue stays within the limit and further fram
   let accepted = 0;
   let peakQueuedBytes = 0;
   for (let i = 0; i < 2_000; i++) {
-    if (a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: i, deadlineMs: 1 }, tail), [tail])) accepted++;
+    if (a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: i, deadlineMs: 1 }, tail), [tail]))
+      accepted++;
     a.network.flush();
     peakQueuedBytes = Math.max(peakQueuedBytes, a.network.counters().find((c) => c.id === 2)?.queuedBytes ?? 0);
     if (i % 100 === 0) await new Promise((done) => setImmediate(done));

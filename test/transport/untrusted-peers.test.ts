@@ -7,7 +7,17 @@ import { test } from 'node:test';
 import { encodeForward, encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerRefusal, encodePeerHello, PEER_HELLO_BYTES_MAX } from '../../ts/proto/peer-hello.js';
 import type { PeerError } from '../../ts/transport/peer-error.js';
-import { CLUSTER_ID, closeAll, dial, startFakePeer, startAndConnect, RecordingHandler, createTestNode, uidOf, toWireBytes } from './harness.js';
+import {
+  CLUSTER_ID,
+  closeAll,
+  createTestNode,
+  dial,
+  RecordingHandler,
+  startAndConnect,
+  startFakePeer,
+  toWireBytes,
+  uidOf,
+} from './harness.js';
 
 const helloOf = (handler: RecordingHandler, to = 1): Buffer => toWireBytes(encodePeerHello(handler.hello(to)));
 
@@ -74,17 +84,25 @@ test('a rejected hello with the id of a connected peer causes no error for that 
 
 test('a second process with the same node id is rejected, naming both, until the first one exits', async () => {
   const [a, b] = [createTestNode(1), createTestNode(2)];
-  const duplicate = createTestNode(2, new RecordingHandler(2, { incarnation: 'e'.repeat(16), clientAddress: 'client-of-the-copy' }));
+  const duplicate = createTestNode(
+    2,
+    new RecordingHandler(2, { incarnation: 'e'.repeat(16), clientAddress: 'client-of-the-copy' }),
+  );
   await startAndConnect(a, b);
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
   await duplicate.network.start(duplicate.handler);
   duplicate.network.setAddress(1, `127.0.0.1:${a.network.port}`);
-  for (const report of await Promise.all([a, duplicate].map(({ handler }) => handler.waitForPeerError('ERAFT_REPLICA_TWICE')))) {
+  for (const report of await Promise.all(
+    [a, duplicate].map(({ handler }) => handler.waitForPeerError('ERAFT_REPLICA_TWICE')),
+  )) {
     assert.ok(report.isAuthenticated);
     assert.match(report.reason, /client-2.*client-of-the-copy/);
   }
   assert.ok(a.network.connected(2) && !duplicate.network.connected(1));
-  assert.ok(!a.handler.events.some((n) => n.kind === 'connected' && n.value === false), 'the connection to the first process must stay up');
+  assert.ok(
+    !a.handler.events.some((n) => n.kind === 'connected' && n.value === false),
+    'the connection to the first process must stay up',
+  );
   await b.network.close();
   a.network.setAddress(2, `127.0.0.1:${duplicate.network.port}`);
   await duplicate.handler.waitForConnected(1);

@@ -24,7 +24,10 @@ export async function writeEach<T, R>(items: readonly T[], write: (item: T) => P
     const errors = settled.flatMap((result) => (result.status === 'rejected' ? [result.reason] : []));
     for (const result of settled) if (result.status === 'fulfilled') results.push(result.value);
     if (errors.length === 0) continue;
-    throw errors.find(({ outcome }) => outcome === 'unknown') ?? (results.length > 0 ? asPartialFailure(errors[0]) : errors[0]);
+    throw (
+      errors.find(({ outcome }) => outcome === 'unknown') ??
+      (results.length > 0 ? asPartialFailure(errors[0]) : errors[0])
+    );
   }
   return results;
 }
@@ -32,7 +35,9 @@ export async function writeEach<T, R>(items: readonly T[], write: (item: T) => P
 /** Turns a `not-applied` error into an `unknown` one, for an operation of which other parts were applied. */
 function asPartialFailure(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.outcome !== 'not-applied') return cause;
-  return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the operation was only partially applied: ${cause.message}`, { cause });
+  return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the operation was only partially applied: ${cause.message}`, {
+    cause,
+  });
 }
 
 /** Deletes up to `limit` keys of a range, in several calls. Not atomic. */
@@ -53,6 +58,11 @@ export async function deleteAll<K, V>(
  * Puts a value with a TTL in the form that other libraries use: it may be fractional, and undefined, 0 and Infinity
  * mean no expiry.
  */
-export function putWithTtl<K, V>(kv: KeyValue<K, V>, key: Bytes, value: Bytes, ttlMs: number | undefined): Promise<unknown> {
+export function putWithTtl<K, V>(
+  kv: KeyValue<K, V>,
+  key: Bytes,
+  value: Bytes,
+  ttlMs: number | undefined,
+): Promise<unknown> {
   return kv.put(key, value, !ttlMs || ttlMs > Number.MAX_SAFE_INTEGER ? {} : { ttlMs: Math.max(1, Math.ceil(ttlMs)) });
 }

@@ -49,7 +49,11 @@ export class KeyvEraft extends EventEmitter {
 
   /** Returns the serialized value of each key, or `undefined` for a missing key. The reads are not atomic. */
   getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
-    return this.#forEachItem(readEach, keys, (kv, keyPrefix, key) => kv.get(keyPrefix + key) as Promise<Value | undefined>);
+    return this.#forEachItem(
+      readEach,
+      keys,
+      (kv, keyPrefix, key) => kv.get(keyPrefix + key) as Promise<Value | undefined>,
+    );
   }
 
   /** Checks whether the key exists. */
@@ -78,7 +82,9 @@ export class KeyvEraft extends EventEmitter {
    * error's outcome is `unknown`.
    */
   async setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<void> {
-    await this.#forEachItem(writeEach, entries, (kv, keyPrefix, { key, value, ttl }) => putWithTtl(kv, keyPrefix + key, value, ttl));
+    await this.#forEachItem(writeEach, entries, (kv, keyPrefix, { key, value, ttl }) =>
+      putWithTtl(kv, keyPrefix + key, value, ttl),
+    );
     // Keyv passes this array on to its caller, although its adapter type declares no result.
     return entries.map(() => true) as never;
   }

@@ -1,12 +1,12 @@
 // The entry point `eraft/level`: exposes a store as an abstract-level database.
 
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
-import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
-import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { deleteAll, readEach } from './bulk.js';
+import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';

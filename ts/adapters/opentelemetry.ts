@@ -12,7 +12,13 @@ import {
 } from '@opentelemetry/api';
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
-import { CALL_CHANNEL, HTTP_CHANNEL, type TracedCall, type TracedRequest, type TypedTracingChannel } from '../base/tracing.js';
+import {
+  CALL_CHANNEL,
+  HTTP_CHANNEL,
+  type TracedCall,
+  type TracedRequest,
+  type TypedTracingChannel,
+} from '../base/tracing.js';
 import { VERSION } from '../base/version.js';
 
 /** Options for {@link instrument}. */
@@ -97,7 +103,10 @@ function startCallSpan(tracer: Tracer, { source, operation, key }: TracedCall, i
 function recordCallResult(span: Span, call: TracedCall, includeKeys: boolean): void {
   if (!('error' in call)) return;
   const { error } = call;
-  span.setStatus({ code: SpanStatusCode.ERROR, ...(includeKeys && error instanceof Error && { message: error.message }) });
+  span.setStatus({
+    code: SpanStatusCode.ERROR,
+    ...(includeKeys && error instanceof Error && { message: error.message }),
+  });
   if (!EraftError.is(error)) span.setAttribute('error.type', error instanceof Error ? error.name : '_OTHER');
   else span.setAttributes({ 'error.type': error.code, ...(error.outcome && { 'eraft.outcome': error.outcome }) });
 }

@@ -3,7 +3,7 @@
 // ts/adapters exposes any KeyValue through the interfaces of other libraries: level.ts, keyv.ts and unstorage.ts, each
 // of which is an entry point of the package. The adapters do nothing that an application could not do itself. They may
 // import ts/client and ts/base, and never load the native addon.
-import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
+import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 
 type AnyStore = KeyValue<unknown, unknown>;
 

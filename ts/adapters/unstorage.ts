@@ -1,7 +1,7 @@
 // The entry point `eraft/unstorage`: a driver for unstorage.
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
-import { isHistoryLost, isTransientError } from '../client/watches/change-log.js';
+import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';
 import { deleteAll, putWithTtl } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 

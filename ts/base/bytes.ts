@@ -26,7 +26,8 @@ export function isWellFormed(text: string): boolean {
  */
 export function assertBytes(value: unknown, argumentName: string): asserts value is Bytes {
   if (typeof value === 'string') {
-    if (!isWellFormed(value)) throw new TypeError(`${argumentName} is not well-formed UTF-16: it contains a lone surrogate`);
+    if (!isWellFormed(value))
+      throw new TypeError(`${argumentName} is not well-formed UTF-16: it contains a lone surrogate`);
   } else if (!types.isUint8Array(value)) {
     // Unlike `instanceof`, `isUint8Array` accepts arrays from other realms, such as test runners and sandboxes.
     throw new TypeError(`${argumentName} must be a string or a Uint8Array, not ${typeName(value)}`);

@@ -28,7 +28,10 @@ export function highestLevel(levels: Build['levels']): FeatureLevel {
 }
 
 /** Returns an error message if the build is too old for the cluster's feature level, and '' otherwise. */
-export function checkBuildNotTooOld({ number, since }: FeatureLevel, { version, levelMax }: Omit<BuildInfo, 'levelMin'>): string {
+export function checkBuildNotTooOld(
+  { number, since }: FeatureLevel,
+  { version, levelMax }: Omit<BuildInfo, 'levelMin'>,
+): string {
   if (levelMax >= number) return '';
   return `eraft ${version} does not support the active feature level ${number}: install eraft ${since} or newer`;
 }

@@ -1,6 +1,7 @@
 // Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
-import { EraftError } from './errors.js';
+
 import { closestMatch } from './closest-match.js';
+import { EraftError } from './errors.js';
 
 /** The valid option names of each section (a nested options object). The section '' is the top level. */
 export type OptionNames = Readonly<Record<string, readonly string[]>>;
@@ -12,17 +13,27 @@ export type OptionNames = Readonly<Record<string, readonly string[]>>;
  * @param section - A key of `names`.
  * @throws {@link EraftError} `ERAFT_CONFIG` for an unknown option.
  */
-export function assertKnownOptions(apiName: string, options: object | undefined, section: string, names: OptionNames): void {
+export function assertKnownOptions(
+  apiName: string,
+  options: object | undefined,
+  section: string,
+  names: OptionNames,
+): void {
   const known = names[section] ?? [];
   for (const name of Object.keys(options ?? {})) {
     if (known.includes(name)) continue;
     const location = section === '' ? apiName : `${apiName} in ${section}`;
-    throw new EraftError('ERAFT_CONFIG', `unknown option '${name}' for ${location}. ${suggestOption(name, section, names)}`);
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `unknown option '${name}' for ${location}. ${suggestOption(name, section, names)}`,
+    );
   }
 }
 
 function suggestOption(name: string, section: string, names: OptionNames): string {
-  const correctSection = Object.keys(names).find((candidate) => candidate !== section && names[candidate]?.includes(name));
+  const correctSection = Object.keys(names).find(
+    (candidate) => candidate !== section && names[candidate]?.includes(name),
+  );
   if (correctSection !== undefined) return `Write it as ${formatOption(name, correctSection)}`;
   const similar = closestMatch(name, names[section] ?? []);
   if (similar !== undefined) return `Did you mean '${similar}'?`;

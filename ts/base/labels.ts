@@ -13,7 +13,8 @@ const LABEL_VALUE_PATTERN = /^[\w.:/-]{1,64}$/;
  */
 export function validateLabels(labels: Labels): string | undefined {
   for (const [name, value] of Object.entries(labels)) {
-    if (!LABEL_NAMES.includes(name)) return `has the unknown label ${JSON.stringify(name)}; the valid labels are ${LABEL_NAMES.join(' and ')}`;
+    if (!LABEL_NAMES.includes(name))
+      return `has the unknown label ${JSON.stringify(name)}; the valid labels are ${LABEL_NAMES.join(' and ')}`;
     if (typeof value !== 'string' || !LABEL_VALUE_PATTERN.test(value))
       return `sets ${name} to ${JSON.stringify(value)}; a value must be 1 to 64 letters, digits or . _ - : /`;
   }

@@ -53,7 +53,8 @@ export class NumberMap<V extends NonNullable<unknown>> {
     if (value === undefined) return undefined;
     this.#deleteSlot(slot);
     this.#size--;
-    if (this.#values.length > SHRINK_ABOVE_SLOTS && 8 * this.#size < this.#values.length) this.#resize(this.#values.length / 2);
+    if (this.#values.length > SHRINK_ABOVE_SLOTS && 8 * this.#size < this.#values.length)
+      this.#resize(this.#values.length / 2);
     return value;
   }
 

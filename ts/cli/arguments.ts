@@ -20,7 +20,8 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   const options = takeOptions(command, remaining);
   if (remaining[0] === '--') return [...argv]; // the user has already separated them
   const operands = remaining.splice(0, 1);
-  if (operands.length === 1 && secondArgument !== undefined) operands.push(...takeSecondOperand(command, remaining, secondArgument.name() === 'value'));
+  if (operands.length === 1 && secondArgument !== undefined)
+    operands.push(...takeSecondOperand(command, remaining, secondArgument.name() === 'value'));
   const trailingOptions = takeOptions(command, remaining);
   if (remaining[0] === '--') operands.push(...remaining.splice(0).slice(1));
   const [unexpected] = remaining;
@@ -32,7 +33,13 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
       `put options before the key or ${secondArgument === undefined ? 'after it' : 'after the value'}; eraft ${command.name()} --help lists the options`,
     );
   }
-  return [command.name(), ...options, ...trailingOptions, ...remaining, ...(operands.length === 0 ? [] : ['--', ...operands])];
+  return [
+    command.name(),
+    ...options,
+    ...trailingOptions,
+    ...remaining,
+    ...(operands.length === 0 ? [] : ['--', ...operands]),
+  ];
 }
 
 /**

@@ -44,7 +44,11 @@ export function resolveBackupTarget(destination: string, force: boolean, { stdou
   const path = resolveSymlinks(resolve(destination));
   const stats = statIfExists(path);
   if (stats?.isDirectory()) {
-    throw new UsageError(`${path} is a directory`, 'a backup is a single file', `specify a file in that directory, such as ${path}/all.snap`);
+    throw new UsageError(
+      `${path} is a directory`,
+      'a backup is a single file',
+      `specify a file in that directory, such as ${path}/all.snap`,
+    );
   }
   if (stats !== undefined && (!stats.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
     return { kind: 'stream', name: path, write: (bytes) => copyStream(bytes, createWriteStream(path), path) };
@@ -58,7 +62,12 @@ export function resolveBackupTarget(destination: string, force: boolean, { stdou
   }
   const partialPath = `${path}.part`;
   const options = { flags: 'w', mode: 0o600, flush: true };
-  return { kind: 'file', path, partialPath, write: (bytes) => copyStream(bytes, createWriteStream(partialPath, options), partialPath) };
+  return {
+    kind: 'file',
+    path,
+    partialPath,
+    write: (bytes) => copyStream(bytes, createWriteStream(partialPath, options), partialPath),
+  };
 }
 
 /** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
@@ -103,7 +112,9 @@ function resolveSymlinks(path: string, hops = 0): string {
     return realpathSync(path);
   } catch {
     const target = lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() ? readlinkSync(path) : undefined;
-    return target === undefined || hops > SYMLINK_HOPS_MAX ? path : resolveSymlinks(resolve(dirname(path), target), hops + 1);
+    return target === undefined || hops > SYMLINK_HOPS_MAX
+      ? path
+      : resolveSymlinks(resolve(dirname(path), target), hops + 1);
   }
 }
 

@@ -38,7 +38,10 @@ export async function createAuthority(): Promise<CertAndKey> {
   return toPem(certificate, keys.privateKey);
 }
 
-export async function issueCertificate(authority: CertAndKey, { name, hosts, days }: CertificateSubject): Promise<CertAndKey> {
+export async function issueCertificate(
+  authority: CertAndKey,
+  { name, hosts, days }: CertificateSubject,
+): Promise<CertAndKey> {
   const issuer = new x509.X509Certificate(authority.cert);
   const authorityKeyDer = createPrivateKey(authority.key).export({ type: 'pkcs8', format: 'der' });
   const { publicKey, privateKey } = await generateKeyPair();

@@ -11,7 +11,8 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_TIMEOUT: 'the write may have been applied: read the key before you retry',
   ERAFT_READ_TIMEOUT: 'retry the request',
   ERAFT_OUTCOME_UNKNOWN: 'the write may have been applied: read the key before you retry',
-  ERAFT_SESSION_EXPIRED: 'the write may have been applied: read the key before you retry. Later writes use a new session',
+  ERAFT_SESSION_EXPIRED:
+    'the write may have been applied: read the key before you retry. Later writes use a new session',
   ERAFT_SEQUENCE_GAP: 'retry the request',
   ERAFT_SNAPSHOT_LOST: 'restart the scan or the backup',
   ERAFT_ABORTED: 'if the outcome is unknown, read the key before you retry the write',

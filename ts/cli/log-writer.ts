@@ -68,7 +68,8 @@ export class LogWriter {
   #flush(): void {
     const lineCount = this.#queue.length;
     const droppedSoFar = this.#dropped;
-    const dropNotice = droppedSoFar > this.#reportedDrops ? this.#formatDropNotice(droppedSoFar - this.#reportedDrops) : '';
+    const dropNotice =
+      droppedSoFar > this.#reportedDrops ? this.#formatDropNotice(droppedSoFar - this.#reportedDrops) : '';
     const text = this.takeQueued() + dropNotice;
     if (text === '') return;
     this.#writing = true;
@@ -91,7 +92,10 @@ export function openLogWriter(formatDropNotice: (lineCount: number) => string): 
   // `process.stderr` does not block on a pipe, but it blocks on a file or terminal, so those are written through the
   // thread pool.
   const isPipe = stderrStats.isFIFO() || stderrStats.isSocket();
-  const writer = new LogWriter(isPipe ? (text, done) => process.stderr.write(text, done) : fileSink(2), formatDropNotice);
+  const writer = new LogWriter(
+    isPipe ? (text, done) => process.stderr.write(text, done) : fileSink(2),
+    formatDropNotice,
+  );
   process.on('exit', () => {
     const remaining = writer.takeQueued();
     try {

@@ -9,8 +9,8 @@
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { ExitCode } from './exit.js';
-import { ignoreSighupIfDetached } from './signals.js';
 import { setV8Flags } from './serve/v8.js';
+import { ignoreSighupIfDetached } from './signals.js';
 
 /** After a command finishes, the process waits at most this long for its pending stderr output to be read. */
 const EXIT_GRACE_MS = 2_000;

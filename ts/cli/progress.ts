@@ -14,8 +14,10 @@ export const CLUSTER_CHANGE_TIMEOUT_MS = 60_000;
 
 const POLL_INTERVAL_MS = 500;
 const WAITING_NOTICE_AFTER_MS = 3_000;
-const WAITING_NOTICE = 'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
-const TIMEOUT_ADVICE = '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
+const WAITING_NOTICE =
+  'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
+const TIMEOUT_ADVICE =
+  '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
 const CLEAR_LINE = '\r\x1b[K';
 
 /**

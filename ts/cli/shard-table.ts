@@ -33,7 +33,11 @@ export function hasLostQuorum({ nodes }: ShardStatus, unreachable: readonly numb
  * @param isCurrent - False for a past configuration, which has no leader or size information.
  * @param unreachable - The ids of the unreachable nodes.
  */
-export function formatShardTable(shards: readonly ShardStatus[], isCurrent = true, unreachable: readonly number[] = []): string[] {
+export function formatShardTable(
+  shards: readonly ShardStatus[],
+  isCurrent = true,
+  unreachable: readonly number[] = [],
+): string[] {
   const rows = [['shard', 'start key', 'nodes', ...(isCurrent ? ['leader', 'size'] : []), 'split', '']];
   for (const shard of shards) {
     const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
@@ -41,7 +45,9 @@ export function formatShardTable(shards: readonly ShardStatus[], isCurrent = tru
     const leaderCell = leader === null || unreachableMembers.includes(leader) ? 'NONE' : String(leader);
     const liveCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : formatBytes(bytes)] : [];
     const notes = [
-      unreachableMembers.length === 0 ? '' : `${unreachableMembers.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`,
+      unreachableMembers.length === 0
+        ? ''
+        : `${unreachableMembers.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`,
       learners.length > 0 ? `${id === META_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',
       pinned !== true ? '' : areSameNodes(nodes, wanted) ? 'pinned' : `pinned to ${wanted.join(', ')}`,
       wantedLeader === null ? '' : `preferred leader ${wantedLeader}`,

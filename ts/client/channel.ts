@@ -2,7 +2,7 @@
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';
-import { META_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbor, writeFrameHeader } from '../proto/frame.js';
+import { FRAME, frameBody, META_GROUP, readFrameHeader, stampNeighbor, writeFrameHeader } from '../proto/frame.js';
 import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
 
 /**
@@ -88,7 +88,14 @@ export class Channel implements TransportEvents {
    * @param neighbour - The `Shard.neighbour` with which the request was routed. It lets any node reject the request if
    *   the shard has split since. Zero disables the check.
    */
-  send(frame: Uint8Array, kind: number, group: number, timeoutMs: number, handler: ResponseHandler, neighbour = 0): void {
+  send(
+    frame: Uint8Array,
+    kind: number,
+    group: number,
+    timeoutMs: number,
+    handler: ResponseHandler,
+    neighbour = 0,
+  ): void {
     do {
       this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
     } while (this.#handlers.has(this.#lastRequestId));

@@ -1,17 +1,17 @@
 // `Client`: accesses a cluster over the network.
 import { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
-import { emitSafely } from '../base/user-callbacks.js';
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { TokenSource } from '../base/token.js';
+import { emitSafely } from '../base/user-callbacks.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.js';
 import { CALL_DEFAULTS, KeyValueClient } from './key-value-client.js';
-import { NetworkTransport } from './network/network-transport.js';
-import { parseEndpoints } from './network/endpoints.js';
-import { type Dial, dialWebSocket, withToken } from './network/node-socket.js';
-import { validateInteger, assertOptionsObject, parseTimeout } from './options.js';
+import { assertOptionsObject, parseTimeout, validateInteger } from './options.js';
+import { parseEndpoints } from './transport/endpoints.js';
+import { NetworkTransport } from './transport/network-transport.js';
+import { type Dial, dialWebSocket, withToken } from './transport/node-socket.js';
 
 /** Options for {@link Client.connect}. */
 export interface ClientOptions {
@@ -92,7 +92,12 @@ const CLIENT_DEFAULTS = {
 export class Client extends KeyValueClient {
   readonly #connection: ConnectionState;
 
-  private constructor(transport: NetworkTransport, options: ClientOptions, environment: ClientEnvironment, connection: ConnectionState) {
+  private constructor(
+    transport: NetworkTransport,
+    options: ClientOptions,
+    environment: ClientEnvironment,
+    connection: ConnectionState,
+  ) {
     super({
       transport,
       source: 'Client',
@@ -171,7 +176,10 @@ export class Client extends KeyValueClient {
    * @example
    * client.on('state', (state) => console.log(state));
    */
-  on<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+  on<EventName extends keyof ClientEvents>(
+    name: EventName,
+    listener: (...args: ClientEvents[EventName]) => void,
+  ): this {
     this.#connection.events.on(name, listener as (...args: unknown[]) => void);
     return this;
   }
@@ -183,7 +191,10 @@ export class Client extends KeyValueClient {
    * @example
    * client.once('leader', ({ id, address }) => console.log(id, address));
    */
-  once<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+  once<EventName extends keyof ClientEvents>(
+    name: EventName,
+    listener: (...args: ClientEvents[EventName]) => void,
+  ): this {
     this.#connection.events.once(name, listener as (...args: unknown[]) => void);
     return this;
   }
@@ -195,7 +206,10 @@ export class Client extends KeyValueClient {
    * @example
    * client.off('state', listener);
    */
-  off<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+  off<EventName extends keyof ClientEvents>(
+    name: EventName,
+    listener: (...args: ClientEvents[EventName]) => void,
+  ): this {
     this.#connection.events.off(name, listener as (...args: unknown[]) => void);
     return this;
   }
@@ -265,7 +279,11 @@ class ConnectionState {
         const errors = [...this.#connectErrors.values()];
         const details = errors.map(({ message }) => message).join('; ') || 'no node has responded yet';
         const cause = errors.at(-1);
-        reject(new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${details}`, { cause }));
+        reject(
+          new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${details}`, {
+            cause,
+          }),
+        );
       });
       this.#onConnected = () => {
         timer.cancel();

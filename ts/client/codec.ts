@@ -1,6 +1,6 @@
 // Decodes stored bytes into the key and value types that the caller selected with `as()`.
 import { type Bytes, copyBytes, type OwnedBytes } from '../base/bytes.js';
-import type { EncodingName, Encoding } from './key-value.js';
+import type { Encoding, EncodingName } from './key-value.js';
 
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
@@ -27,9 +27,15 @@ function asText(bytes: Uint8Array): string {
   }
 }
 
-const DECODERS: { readonly [Name in EncodingName]: (bytes: OwnedBytes) => Encoding[Name] } = { bytes: asBytes, utf8: asText };
+const DECODERS: { readonly [Name in EncodingName]: (bytes: OwnedBytes) => Encoding[Name] } = {
+  bytes: asBytes,
+  utf8: asText,
+};
 
-export function createCodec<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(keyEncoding: KeyEncoding, valueEncoding: ValueEncoding): Codec<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
+export function createCodec<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(
+  keyEncoding: KeyEncoding,
+  valueEncoding: ValueEncoding,
+): Codec<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
   const decodeKey = getDecoder(keyEncoding);
   const decodeValue = getDecoder(valueEncoding);
   return { fromCallerKey: (callerKey) => decodeKey(copyBytes(callerKey)), key: decodeKey, value: decodeValue };

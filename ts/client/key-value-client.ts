@@ -6,13 +6,13 @@ import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
 import { ClusterAdmin } from './admin/cluster.js';
-import { backupStream, type AdminDeps, compactAllNodes } from './admin/maintenance.js';
+import { type AdminDeps, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { PendingCalls } from './call.js';
 import { Channel } from './channel.js';
+import type { ClientTransport, TransportLimits } from './client-transport.js';
 import { createCodec } from './codec.js';
 import type { CallOptions, Encoding } from './key-value.js';
-import type { ClientTransport, TransportLimits } from './client-transport.js';
 import type { PipelineDeps } from './pipeline-deps.js';
 import { CachedReads, type ReadCached } from './reads/cached-reads.js';
 import { ReadRouter } from './reads/router.js';
@@ -152,7 +152,10 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
     this.shardMap = new ClientShardMap(deps);
     this.writes = new WriteRouter(deps, this.shardMap, { queueCommandsMax, queueBytesMax });
     this.singleRequests = new SingleRequests(deps);
-    this.reads = new ReadRouter(deps, this.shardMap, this.singleRequests, { queueKeysMax: queueCommandsMax, queueBytesMax });
+    this.reads = new ReadRouter(deps, this.shardMap, this.singleRequests, {
+      queueKeysMax: queueCommandsMax,
+      queueBytesMax,
+    });
     this.cachedReads = options.readCached && new CachedReads(options.readCached);
     const lifecycleListener = {
       onUp: () => undefined,
@@ -214,7 +217,8 @@ function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
  */
 function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
   const codeOutcome = ERRORS[error.code].outcome;
-  if (codeOutcome === 'varies') return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
+  if (codeOutcome === 'varies')
+    return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
   if (outcome === 'unknown' && codeOutcome !== 'unknown') {
     return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was sent and may have been applied: ${error.message}`, {
       cause: error,

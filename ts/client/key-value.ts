@@ -3,7 +3,7 @@ import type { Bytes, OwnedBytes } from '../base/bytes.js';
 import type { ClusterStatus } from '../proto/status.js';
 
 export type { Bytes } from '../base/bytes.js';
-export type { ClusterStatus, PeerStatus, NodeRole, NodeStatus } from '../proto/status.js';
+export type { ClusterStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/status.js';
 
 /**
  * Maps each encoding name to the type in which keys or values are returned. With `utf8`, reading bytes that are not
@@ -414,7 +414,10 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   { when: [{ key: 'account/1', value: '100' }] },
    * );
    */
-  transact(operations: readonly Operation[], options?: CallOptions & { when?: readonly Condition[] }): Promise<TransactionResult<T>>;
+  transact(
+    operations: readonly Operation[],
+    options?: CallOptions & { when?: readonly Condition[] },
+  ): Promise<TransactionResult<T>>;
   /**
    * Acquires the distributed lock `name`. Waiters are served in FIFO order. Locks are not re-entrant.
    *
@@ -446,7 +449,10 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const kv = client.as('utf8', 'utf8');
    */
-  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(key: KeyEncoding, value: ValueEncoding): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>;
+  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(
+    key: KeyEncoding,
+    value: ValueEncoding,
+  ): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>;
   /**
    * Returns the status of the cluster and of its nodes.
    *

@@ -7,18 +7,34 @@
 // Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
 //          process; only the fencing token protects against that.
 // Tested:  test/scenarios/locks.test.ts
-import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
 import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError } from './call.js';
-import type { Lock, LockOptions } from './key-value.js';
-import { createCommand, validateInteger, validateOptionNames, parseFlag, parseSignal, TIMEOUT_MS_MAX, parseTimeout } from './options.js';
-import { parseRange } from './range.js';
 import { formatKey } from './format-key.js';
-import { fetchChanges, type WatchDeps, isHistoryLost, isTransientError, sleepWithJitter, type CommandResult, submitCommand } from './watches/change-log.js';
+import type { Lock, LockOptions } from './key-value.js';
+import {
+  createCommand,
+  parseFlag,
+  parseSignal,
+  parseTimeout,
+  TIMEOUT_MS_MAX,
+  validateInteger,
+  validateOptionNames,
+} from './options.js';
+import { parseRange } from './range.js';
+import {
+  type CommandResult,
+  fetchChanges,
+  isHistoryLost,
+  isTransientError,
+  sleepWithJitter,
+  submitCommand,
+  type WatchDeps,
+} from './watch/change-log.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** Fractions of the TTL: the holder renews after the first, and considers the lock lost after the second. */
@@ -34,7 +50,13 @@ const LATE_GRANTS_MAX = 3;
 const WAIT_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the change-log request that waits for a notification that this waiter is next. */
-const GRANT_WATCH = { nextUnsentKey: new Uint8Array(0), kinds: 1 << CHANGE.lockAvailable, pageBytes: 0, keysOnly: true, longPoll: true };
+const GRANT_WATCH = {
+  nextUnsentKey: new Uint8Array(0),
+  kinds: 1 << CHANGE.lockAvailable,
+  pageBytes: 0,
+  keysOnly: true,
+  longPoll: true,
+};
 
 /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
 export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOptions = {}): Promise<Lock> {
@@ -44,7 +66,8 @@ export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOpt
   validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
   assertBytes(value, 'value');
   const shouldWait = parseFlag(options.wait ?? true, 'wait');
-  const deadline = deps.clock.now() + parseTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
+  const deadline =
+    deps.clock.now() + parseTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
   const signal = parseSignal(options);
   if (signal?.aborted) throw abortError(signal, 'not-applied');
   return await new LockRequest(deps, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, shouldWait);

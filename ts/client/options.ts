@@ -1,9 +1,9 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
-import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
-import type { CallOptions, Condition, TtlOptions, Operation, ReadOptions } from './key-value.js';
+import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
 const TTL_LOOKALIKES: ReadonlySet<string> = new Set(
@@ -33,7 +33,8 @@ const EMPTY = new Uint8Array(0);
 
 /** @throws TypeError unless `options` is an object or undefined. */
 export function assertOptionsObject(options: unknown): asserts options is object | undefined {
-  if (options !== undefined && (typeof options !== 'object' || options === null)) throw new TypeError('options must be an object');
+  if (options !== undefined && (typeof options !== 'object' || options === null))
+    throw new TypeError('options must be an object');
 }
 
 /**

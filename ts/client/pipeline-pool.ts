@@ -82,7 +82,8 @@ export class PipelinePool<P extends Pipeline> {
         return;
       }
       pipeline.flush();
-      if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle) this.#markIdle(pipeline);
+      if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle)
+        this.#markIdle(pipeline);
       else served++;
     }
   }

@@ -1,5 +1,5 @@
 // Converts the range options of the API to half-open key ranges, and provides operations on such ranges.
-import { type Bytes, compareBytes, copyBytes, assertBytes, prefixEnd, nextKey } from '../base/bytes.js';
+import { assertBytes, type Bytes, compareBytes, copyBytes, nextKey, prefixEnd } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './size-errors.js';
@@ -76,7 +76,10 @@ export function parseRange(options: RangeOptions): Range {
  * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound is above every
  * key.
  */
-function intersectBounds(lowerBounds: readonly (Uint8Array | undefined)[], upperBounds: readonly (Uint8Array | undefined)[]): Range {
+function intersectBounds(
+  lowerBounds: readonly (Uint8Array | undefined)[],
+  upperBounds: readonly (Uint8Array | undefined)[],
+): Range {
   let first: Uint8Array = UNBOUNDED;
   for (const candidate of lowerBounds) {
     if (candidate === undefined) return EMPTY_RANGE;

@@ -5,18 +5,18 @@
 // discarded.
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
-import { META_GROUP, FRAME } from '../proto/frame.js';
+import { FRAME, META_GROUP } from '../proto/frame.js';
 import {
   decodeShardMap,
   encodeShardsRequest,
   INITIAL_SHARD_MAP,
   mergeShardMaps,
-  shardIndexOf,
   type ShardMap,
+  shardIndexOf,
 } from '../proto/shard-map.js';
 import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
-import type { ResponseHandler, ChannelListener } from './channel.js';
+import type { ChannelListener, ResponseHandler } from './channel.js';
 import type { PipelineDeps } from './pipeline-deps.js';
 import { EMPTY_RANGE, type Range } from './range.js';
 import { readTimeoutError } from './reads/call.js';

@@ -1,10 +1,10 @@
 // Requests that are not batched, such as scan pages, watch polls, status and administrative requests. They are safe to
 // repeat, so they are retried until they get a response or time out.
 import { EraftError } from '../base/errors.js';
-import { META_GROUP, FRAME } from '../proto/frame.js';
+import { FRAME, META_GROUP } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
-import { type ResponseHandler, type ChannelListener, isNodeFailure } from './channel.js';
+import { type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
 import type { PipelineDeps } from './pipeline-deps.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
 

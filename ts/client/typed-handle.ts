@@ -1,13 +1,13 @@
 // Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router. See
 // key-value.ts for the documentation of the methods.
 
-import { type Bytes, assertBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
-import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { abortError, type PendingCalls } from './call.js';
@@ -16,17 +16,17 @@ import type {
   CallOptions,
   ClusterStatus,
   Condition,
-  TransactionResult,
-  EncodingName,
   Encoding,
+  EncodingName,
   Entry,
-  TtlOptions,
-  Lock,
   KeyValue,
+  Lock,
   LockOptions,
   Operation,
   ReadOptions,
   ScanOptions,
+  TransactionResult,
+  TtlOptions,
   Watch,
   WatchOptions,
   WriteOptions,
@@ -35,41 +35,41 @@ import type {
 import { acquireLock } from './lock.js';
 import type { Command } from './options.js';
 import {
+  assertOptionsObject,
   CALL_OPTION_NAMES,
   conditionCommand,
-  validateInteger,
-  validateOptionNames,
-  assertOptionsObject,
-  validateWriteOptions,
-  parseFlag,
   incrementCommand,
   operationCommand,
-  READ_OPTION_NAMES,
-  type ReadMode,
+  parseFlag,
   parseReadMode,
   parseSignal,
   parseTimeout,
-  transactCommand,
   parseTtl,
+  READ_OPTION_NAMES,
+  type ReadMode,
+  transactCommand,
+  validateInteger,
+  validateOptionNames,
+  validateWriteOptions,
 } from './options.js';
-import { validateDeleteRange, parseRange } from './range.js';
-import { ReadCall, type ReadResultKind } from './reads/call.js';
+import { parseRange, validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
+import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
 import { createScan } from './reads/scan.js';
 import type { Turn } from './turn.js';
-import type { WatchDeps } from './watches/change-log.js';
-import { createWatch } from './watches/watch.js';
+import type { WatchDeps } from './watch/change-log.js';
+import { createWatch } from './watch/watch.js';
 import {
   APPEND_DECODER,
   BLIND_DECODER,
-  INCREMENT_DECODER,
   deleteRangeDecoder,
+  INCREMENT_DECODER,
+  PREVIOUS_DECODER,
+  type ResultDecoder,
   TOUCH_DECODER,
   TRANSACT_DECODER,
-  PREVIOUS_DECODER,
   WriteCall,
-  type ResultDecoder,
 } from './writes/call.js';
 import { RangeDeletion } from './writes/range-deletion.js';
 
@@ -145,9 +145,22 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return createWatch(this.#deps, this.#codec, options);
   }
 
-  #read(resolve: Resolve, reject: Reject, resultKind: ReadResultKind, key: Bytes, options: ReadOptions | undefined): void {
+  #read(
+    resolve: Resolve,
+    reject: Reject,
+    resultKind: ReadResultKind,
+    key: Bytes,
+    options: ReadOptions | undefined,
+  ): void {
     assertBytes(key, 'key');
-    this.#readKeys(resolve, reject, resultKind, [key], resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS, options);
+    this.#readKeys(
+      resolve,
+      reject,
+      resultKind,
+      [key],
+      resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS,
+      options,
+    );
   }
 
   #readKeys(
@@ -220,7 +233,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
       validateWriteOptions('touch', options);
-      this.#write(resolve, reject, TOUCH_DECODER, NO_KEYS, [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], options);
+      this.#write(
+        resolve,
+        reject,
+        TOUCH_DECODER,
+        NO_KEYS,
+        [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)],
+        options,
+      );
     });
   }
 
@@ -232,12 +252,20 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       validateDeleteRange(options, extraArgument);
       const range = parseRange(options);
       if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
-      const deletion = new RangeDeletion(range, options.limit ?? Number.POSITIVE_INFINITY, parseFlag(options.reverse, 'reverse'));
+      const deletion = new RangeDeletion(
+        range,
+        options.limit ?? Number.POSITIVE_INFINITY,
+        parseFlag(options.reverse, 'reverse'),
+      );
       this.#write(resolve, reject, deleteRangeDecoder(deletion), NO_KEYS, [], options);
     });
   }
 
-  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<Entry<K, V>>> {
+  compareAndSwap(
+    when: Condition,
+    value: Bytes,
+    options?: CallOptions & TtlOptions,
+  ): Promise<TransactionResult<Entry<K, V>>> {
     return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
@@ -255,14 +283,22 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#call('transact', undefined, (resolve, reject) => {
       if (!Array.isArray(operations)) throw new TypeError('operations must be an array');
       validateWriteOptions('transact', options);
-      if (options?.when !== undefined && !Array.isArray(options.when)) throw new TypeError('when must be an array of conditions');
+      if (options?.when !== undefined && !Array.isArray(options.when))
+        throw new TypeError('when must be an array of conditions');
       const conditions = (options?.when ?? []).map(conditionCommand);
       const commands = [...conditions, ...operations.map(operationCommand)];
       if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
       const keys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
       // The header counts in 16 bits. Clamping is safe, because a larger transaction is rejected for having too many
       // commands.
-      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(Math.min(commands.length, 0xffff)), ...commands], options);
+      this.#write(
+        resolve,
+        reject,
+        TRANSACT_DECODER,
+        keys,
+        [transactCommand(Math.min(commands.length, 0xffff)), ...commands],
+        options,
+      );
     });
   }
 
@@ -272,7 +308,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
    */
   protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) =>
-      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [buildCommand(COMMAND.journal, 0, key, value, 0)], options),
+      this.#write(
+        resolve,
+        reject,
+        INCREMENT_DECODER,
+        NO_KEYS,
+        [buildCommand(COMMAND.journal, 0, key, value, 0)],
+        options,
+      ),
     );
   }
 
@@ -327,7 +370,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return entry && { value: entry.value, token: entry.revision };
   }
 
-  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(key: KeyEncoding, value: ValueEncoding): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
+  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(
+    key: KeyEncoding,
+    value: ValueEncoding,
+  ): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
     return new TypedHandle(this.#deps, createCodec(key, value));
   }
 

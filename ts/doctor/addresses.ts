@@ -1,6 +1,6 @@
 // Checks that the nodes can reach each other, and that they are reachable at the addresses they advertise to clients.
 import { formatCount, formatIdList } from '../base/format.js';
-import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
+import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 
 export const LOCAL_ADDRESS = /^(localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0):/;
 const ADVERTISE_REMEDY = 'Start each node with `--advertise HOST:PORT`, using a unique address that clients can reach.';
@@ -46,8 +46,12 @@ export const checkAddresses: Check = function* (input) {
   }
   const respondedCount = probes.filter(({ status }) => status !== undefined).length;
   const linkSummary =
-    links.length === 0 ? 'no links to check' : `${links.length - broken.length} of ${formatCount(links.length, 'link')} up`;
-  return probes.length === 0 ? linkSummary : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;
+    links.length === 0
+      ? 'no links to check'
+      : `${links.length - broken.length} of ${formatCount(links.length, 'link')} up`;
+  return probes.length === 0
+    ? linkSummary
+    : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;
 };
 
 function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {

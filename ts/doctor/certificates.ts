@@ -28,7 +28,8 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
       severity: 'note',
       summary: 'connections are not encrypted',
       explanation: 'anyone with access to the network can read and modify the traffic.',
-      remedy: 'Unless you trust the network, create certificates with `eraft cert init`, and enable TLS one node at a time.',
+      remedy:
+        'Unless you trust the network, create certificates with `eraft cert init`, and enable TLS one node at a time.',
     };
   }
   if (tlsNodes.length === 0) return nodesWithVitals.length === 0 ? undefined : 'none: TLS is off';

@@ -8,15 +8,21 @@
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
 import { checkCertificates } from './certificates.js';
-import type { Check, Finding, CheckInput, Probe, Severity } from './finding.js';
+import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
 import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
 
 /** The order matters: findings of equal severity are listed in the order of their checks. */
-const CHECKS = { disks: checkDisks, groups: checkGroups, nodes: checkNodes, certificates: checkCertificates, addresses: checkAddresses, clocks: checkClocks, files: checkOpenFiles, versions: checkVersions } satisfies Record<
-  string,
-  Check
->;
+const CHECKS = {
+  disks: checkDisks,
+  groups: checkGroups,
+  nodes: checkNodes,
+  certificates: checkCertificates,
+  addresses: checkAddresses,
+  clocks: checkClocks,
+  files: checkOpenFiles,
+  versions: checkVersions,
+} satisfies Record<string, Check>;
 const SEVERITIES: readonly Severity[] = ['critical', 'warning', 'note'];
 
 export interface CheckResult {
@@ -45,7 +51,9 @@ export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, nodes:
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
   const reachableNodes = status.nodes.filter(({ reachable }) => reachable);
-  const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) => (vitals === undefined ? [] : [{ ...node, vitals }]));
+  const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) =>
+    vitals === undefined ? [] : [{ ...node, vitals }],
+  );
   const results = Object.entries(CHECKS).map(([name, check]) =>
     runCheck(name, check, { status, probes, reachableNodes, nodesWithVitals }),
   );
@@ -54,13 +62,22 @@ export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): 
   return { state: worst === 'note' ? 'ok' : worst, checks: results.map(({ result }) => result), findings };
 }
 
-function runCheck(name: string, check: Check, input: CheckInput): { result: CheckResult; checkFindings: Diagnosis['findings'] } {
+function runCheck(
+  name: string,
+  check: Check,
+  input: CheckInput,
+): { result: CheckResult; checkFindings: Diagnosis['findings'] } {
   const checkFindings = [];
   const generator = check(input);
   let step = generator.next();
   for (; !step.done; step = generator.next()) {
     const { summary, explanation } = step.value;
-    checkFindings.push({ check: name, ...step.value, summary: capitalize(summary), explanation: capitalize(explanation) });
+    checkFindings.push({
+      check: name,
+      ...step.value,
+      summary: capitalize(summary),
+      explanation: capitalize(explanation),
+    });
   }
   const state = checkFindings.sort(bySeverity)[0]?.severity ?? (step.value === undefined ? 'unknown' : 'ok');
   return { result: { name, state, observed: step.value ?? 'no data' }, checkFindings };

@@ -1,8 +1,8 @@
 // Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
 import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
-import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
-import { type GroupHealth, assessGroups, isParticipating } from './group-health.js';
+import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
+import { assessGroups, type GroupHealth, isParticipating } from './group-health.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;
@@ -17,7 +17,8 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
       code: 'not-formed',
       severity: 'critical',
       summary: 'the cluster has not formed yet',
-      explanation: 'a new cluster forms only after all of its initial nodes have connected to each other. Until then, it serves no reads or writes.',
+      explanation:
+        'a new cluster forms only after all of its initial nodes have connected to each other. Until then, it serves no reads or writes.',
       remedy: `${unreachableIds.length > 0 ? `Start ${formatIdList('node', unreachableIds)}. ` : ''}Check that all nodes have the same \`--peers\`.`,
     };
     return 'not formed';
@@ -34,7 +35,8 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
       code: 'elections',
       severity: 'warning',
       summary: `there were ${elections} elections in the last few minutes`,
-      explanation: 'requests stall during each election. The usual cause is a machine, disk or network that pauses for longer than the election timeout.',
+      explanation:
+        'requests stall during each election. The usual cause is a machine, disk or network that pauses for longer than the election timeout.',
       remedy: 'Look for overloaded machines and slow disks, or raise `--election-timeout-ms`.',
     };
   }
@@ -80,7 +82,8 @@ function* checkShards(shards: readonly GroupHealth[]): Generator<Finding> {
       code: 'shards-down',
       severity: 'critical',
       summary: `${formatIdList('shard', idsOf(down))} ${down.length === 1 ? 'is' : 'are'} unavailable`,
-      explanation: 'a shard needs a majority of its nodes. Without it, writes to its keys fail, and at most stale reads are served.',
+      explanation:
+        'a shard needs a majority of its nodes. Without it, writes to its keys fail, and at most stale reads are served.',
       remedy: restoreNodesRemedy([...new Set(down.flatMap(({ missing }) => missing))].sort((a, b) => a - b)),
     };
   }
@@ -115,7 +118,8 @@ export const checkNodes: Check = function* (input) {
       code: 'auth-partial',
       severity: 'critical',
       summary: `access control is disabled on ${formatIdList('node', idsOf(nodesWithoutAuth))}`,
-      explanation: 'access control is only partly enabled, and a single node without it gives anyone full access to the cluster.',
+      explanation:
+        'access control is only partly enabled, and a single node without it gives anyone full access to the cluster.',
       remedy: 'Restart eraft there with `--auth`. Then check `eraft user list` for unexpected users.',
     };
   }
@@ -125,7 +129,8 @@ export const checkNodes: Check = function* (input) {
       severity: 'note',
       summary: `the cluster has only ${formatCount(metaGroup.nodes.length, 'voting node')}`,
       explanation: 'a cluster needs three voting nodes to survive the failure of a machine.',
-      remedy: 'If you need fault tolerance, add nodes with `eraft serve --join`. Otherwise run `eraft backup` regularly.',
+      remedy:
+        'If you need fault tolerance, add nodes with `eraft serve --join`. Otherwise run `eraft backup` regularly.',
     };
   }
   return `${reachableNodes.filter(isParticipating).length} of ${status.nodes.length} active`;
@@ -143,10 +148,15 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
       remedy: `Read the log of node ${id}. Correct its data directory, version or certificate, and restart it.`,
     };
   }
-  const reason = peerReports.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no response within one second';
+  const reason =
+    peerReports.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no response within one second';
   const quorumAtRisk =
-    metaGroup.state === 'exposed' && metaGroup.missing.includes(id) && 2 * (metaGroup.missing.length + 1) >= metaGroup.nodes.length;
-  const certificateHint = reachableNodes.some(({ tls }) => tls) ? ' and a certificate for the next id (`eraft cert node`)' : '';
+    metaGroup.state === 'exposed' &&
+    metaGroup.missing.includes(id) &&
+    2 * (metaGroup.missing.length + 1) >= metaGroup.nodes.length;
+  const certificateHint = reachableNodes.some(({ tls }) => tls)
+    ? ' and a certificate for the next id (`eraft cert node`)'
+    : '';
   const replaceAdvice = ` If it is permanently lost, start a new node with \`--join\`${certificateHint}, then run \`eraft node replace ${id} NEW\`.`;
   return {
     code: 'node-away',

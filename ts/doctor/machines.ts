@@ -1,6 +1,6 @@
 // Checks the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
 import { formatBytes, formatDuration, formatIdList } from '../base/format.js';
-import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
+import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups } from './group-health.js';
 
 /** An fsync takes 1 to 2 ms on an SSD, and up to 10 ms on a cloud volume. */
@@ -16,14 +16,16 @@ const FILE_LIMIT_MIN = 8_192;
 /** Just below 75% of the limit, at which a server stops accepting connections. */
 const FILE_USAGE_RATIO_MAX = 0.7;
 
-const FREE_SPACE_REMEDY = 'Free some space, or enlarge the disk. `eraft snapshot` compacts the log. No restart is needed.';
+const FREE_SPACE_REMEDY =
+  'Free some space, or enlarge the disk. `eraft snapshot` compacts the log. No restart is needed.';
 
 export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   const fullNodeIds = idsOf(reachableNodes.filter(({ diskFull }) => diskFull === true));
   if (fullNodeIds.length > 0) {
     const stopsWrites = assessGroups(status).shards.some(({ nodes, missing, state }) => {
       return (
-        state !== 'down' && 2 * nodes.filter((id) => fullNodeIds.includes(id) || missing.includes(id)).length >= nodes.length
+        state !== 'down' &&
+        2 * nodes.filter((id) => fullNodeIds.includes(id) || missing.includes(id)).length >= nodes.length
       );
     });
     yield {
@@ -83,7 +85,8 @@ export const checkClocks: Check = function* ({ nodesWithVitals }) {
       code: 'clock-off',
       severity: 'warning',
       summary: `the clock of node ${id} is ${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
-      explanation: 'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
+      explanation:
+        'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
       remedy: 'Synchronize the clocks of all machines: `timedatectl set-ntp true`.',
     };
   }
@@ -93,7 +96,9 @@ export const checkClocks: Check = function* ({ nodesWithVitals }) {
 };
 
 export const checkOpenFiles: Check = function* ({ nodesWithVitals }) {
-  const fileUsage = nodesWithVitals.flatMap(({ id, vitals }) => (vitals.files === undefined ? [] : [{ id, ...vitals.files }]));
+  const fileUsage = nodesWithVitals.flatMap(({ id, vitals }) =>
+    vitals.files === undefined ? [] : [{ id, ...vitals.files }],
+  );
   const raiseLimitRemedy = (max: number): string => {
     const suggestedLimit = Math.max(65_536, 2 * max);
     return `Raise the limit, and restart the node: \`LimitNOFILE=${suggestedLimit}\` for systemd, \`--ulimit nofile=${suggestedLimit}\` for Docker.`;
@@ -125,10 +130,12 @@ export const checkVersions: Check = function* ({ status: { featureLevel = 0 }, r
   const distinctVersions = [...new Set(reachableNodes.flatMap(({ version }) => version ?? []))];
   if (distinctVersions.length > 1) {
     const nodesByVersion = distinctVersions.map(
-      (candidate) => `${candidate} on ${formatIdList('node', idsOf(reachableNodes.filter(({ version }) => version === candidate)))}`,
+      (candidate) =>
+        `${candidate} on ${formatIdList('node', idsOf(reachableNodes.filter(({ version }) => version === candidate)))}`,
     );
     const highestLevel = Math.max(...reachableNodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
-    const featureLevelNote = highestLevel > featureLevel ? ` Feature level ${highestLevel} takes effect when all nodes support it.` : '';
+    const featureLevelNote =
+      highestLevel > featureLevel ? ` Feature level ${highestLevel} takes effect when all nodes support it.` : '';
     yield {
       code: 'versions-differ',
       severity: 'note',

@@ -12,7 +12,10 @@ export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {
 }
 
 export function formatSplitLimits({ size, load }: SplitLimits): string {
-  const limits = [size !== null && formatOverLimit('size', size), load !== null && formatOverLimit('load', load)].filter(Boolean);
+  const limits = [
+    size !== null && formatOverLimit('size', size),
+    load !== null && formatOverLimit('load', load),
+  ].filter(Boolean);
   return limits.length === 0 ? 'automatic splitting is off' : `shards split when ${limits.join(' or ')}`;
 }
 

@@ -17,17 +17,28 @@ export interface TrendPoint {
   readonly storeBytes: number;
 }
 
-export function computeTrendPoint(timeMs: number, previousNodes: readonly NodeStatus[], currentNodes: readonly NodeStatus[]): TrendPoint {
+export function computeTrendPoint(
+  timeMs: number,
+  previousNodes: readonly NodeStatus[],
+  currentNodes: readonly NodeStatus[],
+): TrendPoint {
   const pairs = currentNodes.flatMap(({ id, vitals: current }) => {
     const previous = previousNodes.find((node) => node.id === id)?.vitals;
-    return current && previous?.startedMs === current.startedMs && previous.uptimeMs < current.uptimeMs ? [{ previous, current }] : [];
+    return current && previous?.startedMs === current.startedMs && previous.uptimeMs < current.uptimeMs
+      ? [{ previous, current }]
+      : [];
   });
   const sum = (select: (current: Vitals, previous: Vitals) => number): number =>
     pairs.reduce((total, { current, previous }) => total + select(current, previous), 0);
   const rate = (counter: 'writes' | 'reads'): number | null =>
     pairs.length === 0
       ? null
-      : toFourDigits(sum((current, previous) => (1000 * (current[counter] - previous[counter])) / (current.uptimeMs - previous.uptimeMs)));
+      : toFourDigits(
+          sum(
+            (current, previous) =>
+              (1000 * (current[counter] - previous[counter])) / (current.uptimeMs - previous.uptimeMs),
+          ),
+        );
   const { bounds = [], counts = [] } = pairs[0]?.current.writeSeconds ?? {};
   const bucketDeltas = counts.map((_, i) =>
     sum((current, previous) => (current.writeSeconds.counts[i] ?? 0) - (previous.writeSeconds.counts[i] ?? 0)),

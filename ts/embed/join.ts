@@ -1,10 +1,10 @@
 // Sends the request with which a new node joins a running cluster.
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
-import { parseEndpoints } from '../client/network/endpoints.js';
-import type { JoinResult, JoinRequest } from '../kv/kv-node.js';
+import { parseEndpoints } from '../client/transport/endpoints.js';
+import type { JoinRequest, JoinResult } from '../kv/kv-node.js';
 import { decodeError } from '../proto/connection-frames.js';
-import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
+import { FRAME, frameBody, META_GROUP, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
 import type { TlsContext } from '../tls/tls.js';
@@ -38,7 +38,10 @@ export async function joinCluster(
   let lastError: unknown;
   for (const timeoutMs of CONNECT_TIMEOUTS_MS) {
     try {
-      return toJoinResult(await joinViaClientPort(endpoints, joinRequest, timeoutMs, isRemote, tls, token), joinRequest);
+      return toJoinResult(
+        await joinViaClientPort(endpoints, joinRequest, timeoutMs, isRemote, tls, token),
+        joinRequest,
+      );
     } catch (error) {
       if (!(error instanceof NoClientListenerError)) throw error;
       lastError = error.cause;
@@ -104,7 +107,8 @@ async function joinViaPeerPort(
   tls?: TlsContext,
   token?: string,
 ): Promise<MembersReply | null> {
-  if (!requiresSameMachine(joinRequest) || !(await isRemote(address))) return await sendPeerJoinRequest(address, joinRequest, tls, token);
+  if (!requiresSameMachine(joinRequest) || !(await isRemote(address)))
+    return await sendPeerJoinRequest(address, joinRequest, tls, token);
   // A loopback node must not join this remote one. Send a rejoin request, which never adds a member, to find out
   // whether `address` is an eraft node at all.
   return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
@@ -138,7 +142,11 @@ export function toJoinResult(
   { uid }: JoinRequest,
 ): JoinResult {
   const self = nodes.find((node) => node.uid === uid);
-  if (self === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the join failed: this node is missing from the member list that the cluster returned');
+  if (self === undefined)
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      'the join failed: this node is missing from the member list that the cluster returned',
+    );
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
     { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },

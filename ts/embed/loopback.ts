@@ -2,7 +2,7 @@
 // too.
 import { createServer } from 'node:net';
 import { EraftError } from '../base/errors.js';
-import { tryParseHostPort, isLoopback } from '../transport/address.js';
+import { isLoopback, tryParseHostPort } from '../transport/address.js';
 
 export class LoopbackJoinError extends EraftError {
   /** @param memberAddress - The address of a member on another machine. */

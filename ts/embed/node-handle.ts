@@ -2,7 +2,7 @@
 // (shared/shared-directory.ts).
 import { EventEmitter } from 'node:events';
 import { LocalTransport } from '../client/local-transport.js';
-import type { KvNodeEvents, KvNode } from '../kv/kv-node.js';
+import type { KvNode, KvNodeEvents } from '../kv/kv-node.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 

@@ -1,12 +1,13 @@
 // The options of an embedded node, which Store and ReplicatedStateMachine share.
-import { safeLogger } from '../base/user-callbacks.js';
+
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
-import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
+import { safeLogger } from '../base/user-callbacks.js';
 import type { JoinRequest, KvNodeOptions } from '../kv/kv-node.js';
-import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
-import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
+import { DEFAULT_NODE_LIMITS, validateLogSizes } from '../multiraft/options.js';
+import { STORAGE_DEFAULTS, validateTuning } from '../storage/index.js';
+import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
 import { joinCluster } from './join.js';
@@ -136,7 +137,9 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
   assertKnownOptions(apiName, options.limits, 'limits', KNOWN_OPTIONS);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const problem =
-      options.peers === undefined ? 'listen must be set to an address that other nodes can reach' : 'peers must not be set';
+      options.peers === undefined
+        ? 'listen must be set to an address that other nodes can reach'
+        : 'peers must not be set';
     throw new EraftError('ERAFT_CONFIG', `${problem} when joining a cluster`);
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];

@@ -1,14 +1,14 @@
 // Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently.
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
-import { toBuildInfo, checkBuildSupportsLevel } from '../base/feature-level.js';
+import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 import { findSurvivingShards } from './surviving-shards.js';
-import { restoreLogWriteTime, lastLogWriteTime, type Survivor, inspectSurvivor } from './survivor.js';
+import { inspectSurvivor, lastLogWriteTime, restoreLogWriteTime, type Survivor } from './survivor.js';
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
@@ -49,7 +49,8 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
     const survivor = await inspectSurvivor(storage, group, log, surviving, lastWritten);
     if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
-    if ((await confirm(survivor)) && !dryRun) oldDataDir = await createNewCluster(storage, dir, log, surviving.pendingSnapshotIds);
+    if ((await confirm(survivor)) && !dryRun)
+      oldDataDir = await createNewCluster(storage, dir, log, surviving.pendingSnapshotIds);
   } finally {
     await storage.close();
     if (oldDataDir === null) await restoreLogWriteTime(dir, lastWritten);
@@ -85,7 +86,11 @@ function createNewCluster(
  * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
  * join later are promoted until it is reached.
  */
-function singleNodeConf({ members, nextId, voters, level, splitLimits }: GroupConf, id: number, uid: string): GroupConf {
+function singleNodeConf(
+  { members, nextId, voters, level, splitLimits }: GroupConf,
+  id: number,
+  uid: string,
+): GroupConf {
   const address = members.get(id)?.address ?? '';
   return {
     members: new Map([[id, { uid, role: ROLE.voter, address }]]),

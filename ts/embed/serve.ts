@@ -5,13 +5,13 @@ import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/kv-node.js';
-import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from '../server/limits.js';
 import type { BackendChoice, Server } from '../server/server.js';
 import { loadTls } from '../tls/load.js';
-import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
+import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
-import { validateExposure, type Protection } from '../transport/exposure.js';
+import { type Protection, validateExposure } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
 
 /** Options for {@link Store.serve}. */
@@ -121,7 +121,8 @@ export class EmbeddedServer implements ServerHandle {
   takeOver(node: KvNode): void {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
-      if (this.#retryTimer === undefined) this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
+      if (this.#retryTimer === undefined)
+        this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
       this.#retryTimer = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
     });
   }
@@ -146,7 +147,8 @@ export class EmbeddedServer implements ServerHandle {
     const { logger } = this.#defaults;
     const { Server } = await loadServer();
     const { redis: redisListen, redisAdvertise } = this.#options;
-    const redis = redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise };
+    const redis =
+      redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise };
     this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
     const tls = this.#tls ?? node.tls;
     const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
@@ -193,14 +195,18 @@ function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): v
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
   if (advertise !== undefined) parseHostPort(advertise);
   else if (isWildcard(parseHostPort(listen).host))
-    throwConfigError(`the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`);
+    throwConfigError(
+      `the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`,
+    );
 }
 
 function validateListenAddress(address: string, options: ServeOptions, { shared, protection }: ServeDefaults): void {
   const { tls = protection.tls, insecure = protection.insecure } = options;
   validateExposure(address, 'clients', { ...protection, tls, insecure });
   if (shared && parseHostPort(address).port === 0)
-    throwConfigError('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
+    throwConfigError(
+      'a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port',
+    );
 }
 
 function throwConfigError(message: string): never {

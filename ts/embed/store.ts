@@ -4,11 +4,11 @@
 // It may import ts/server, ts/kv, ts/client and lower layers. After this file, read node-handle.ts (where the node runs),
 // serve.ts (serving other processes) and shared/shared-directory.ts (several processes on one directory).
 import { EventEmitter } from 'node:events';
-import { type Bytes, byteLength, assertBytes, type OwnedBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes, byteLength, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
-import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
+import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { parseFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
@@ -17,11 +17,11 @@ import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
 import { resolveTls } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { type ServeDefaults, EmbeddedServer, type ServeOptions, type ServerHandle } from './serve.js';
-import { type NodeHandle, localNodeHandle } from './node-handle.js';
 import { keepAliveUntil } from './keep-alive.js';
-import { validateNodeOptions, type NodeOptions, toKvNodeOptions } from './options.js';
+import { localNodeHandle, type NodeHandle } from './node-handle.js';
+import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
+import { EmbeddedServer, type ServeDefaults, type ServeOptions, type ServerHandle } from './serve.js';
 import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS, SharedDirectory } from './shared/shared-directory.js';
 
 /** Options for {@link Store.open}. */
@@ -264,7 +264,10 @@ export class Store extends KeyValueClient {
     if (this.#isClosed) throw closedError();
     const existing = this.#server;
     if (existing?.isClosed === false)
-      throw new EraftError('ERAFT_CONFIG', `this store is already serving at ${existing.address}; close that server first`);
+      throw new EraftError(
+        'ERAFT_CONFIG',
+        `this store is already serving at ${existing.address}; close that server first`,
+      );
     const server = new EmbeddedServer(options, this.#serveDefaults);
     this.#server = server;
     try {
@@ -412,8 +415,12 @@ function resolveStoreOptions(options: StoreOptions): StoreOptions {
   validateNodeOptions('Store.open', options, ['shared']);
   const shared = parseFlag(options.shared, 'shared');
   if (shared && options.join !== undefined) {
-    const advice = 'Join once without shared, and afterwards open the directory with listen and shared but without join';
-    throw new EraftError('ERAFT_CONFIG', `shared cannot be combined with join, because each process would join as a separate node. ${advice}`);
+    const advice =
+      'Join once without shared, and afterwards open the directory with listen and shared but without join';
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `shared cannot be combined with join, because each process would join as a separate node. ${advice}`,
+    );
   }
   const storage = shared ? { ...SHARED_STORAGE_DEFAULTS, ...options.storage } : options.storage;
   return { ...options, storage, limits: shared ? { ...SHARED_LIMIT_DEFAULTS, ...options.limits } : options.limits };

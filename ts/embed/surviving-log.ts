@@ -1,4 +1,4 @@
-import { decodeGroupConf, initialConf, type GroupConf } from '../proto/group-conf.js';
+import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-conf.js';
 import type { GroupRecovery, Snapshot } from '../storage/index.js';
 
 /** The end of one group's log in a data directory, as input to unsafe recovery. */
@@ -18,9 +18,16 @@ export interface SurvivingLog {
 export function survivingLogOf(group: GroupRecovery, pendingSnapshot: Snapshot | null, nodeId: number): SurvivingLog {
   const { lastIndex, confRecords } = group;
   const lastTerm = group.termRuns.at(-1) ?? group.compactedTerm;
-  const isSnapshotNewer = pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
+  const isSnapshotNewer =
+    pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
   const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? group.conf);
-  const conf = encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
+  const conf =
+    encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
   if (!isSnapshotNewer) return { lastTerm, lastIndex, pendingSnapshotId: '', conf };
-  return { lastTerm: pendingSnapshot.term, lastIndex: pendingSnapshot.index, pendingSnapshotId: pendingSnapshot.id, conf };
+  return {
+    lastTerm: pendingSnapshot.term,
+    lastIndex: pendingSnapshot.index,
+    pendingSnapshotId: pendingSnapshot.id,
+    conf,
+  };
 }

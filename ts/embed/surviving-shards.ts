@@ -1,6 +1,6 @@
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/format-key.js';
-import { replicaOnNode } from '../host/shards/shard-members.js';
+import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 
@@ -44,7 +44,9 @@ const EMPTY_KEY = new Uint8Array(0);
 const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
 
 export function findSurvivingShards(storage: Storage): SurvivingData {
-  const localShards = listLocalShards(storage).sort((a, b) => Buffer.compare(a.descriptor.start, b.descriptor.start) || a.id - b.id);
+  const localShards = listLocalShards(storage).sort(
+    (a, b) => Buffer.compare(a.descriptor.start, b.descriptor.start) || a.id - b.id,
+  );
   const nodeId = storage.identity.replica;
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const shards = localShards.map(({ id, descriptor: { start, end }, log: { lastTerm, lastIndex } }) => ({
@@ -56,7 +58,10 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
     pendingSnapshotIds: localShards.map(({ log }) => log.pendingSnapshotId).filter((id) => id !== ''),
     problems: [
       ...findGaps(localShards).map((range) => `this node has no replica of the keys ${range}`),
-      ...removedShards.map(({ descriptor }) => `this node was removed from the shard with the keys ${describeRange(descriptor.start, descriptor.end)}, so its copy may be outdated`),
+      ...removedShards.map(
+        ({ descriptor }) =>
+          `this node was removed from the shard with the keys ${describeRange(descriptor.start, descriptor.end)}, so its copy may be outdated`,
+      ),
     ],
   };
 }
@@ -69,7 +74,8 @@ function listLocalShards(storage: Storage): LocalShard[] {
     const log = survivingLogOf(group, pendingSnapshot, storage.identity.replica);
     // Without an applied descriptor, the meta group's data may still be entirely in its log.
     const installed = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
-    const descriptor = log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : installed;
+    const descriptor =
+      log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : installed;
     if (descriptor !== null && !descriptor.system) localShards.push({ id, descriptor, log });
   }
   return localShards;

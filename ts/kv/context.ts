@@ -1,8 +1,8 @@
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { MultiRaft } from '../host/multi-raft.js';
-import type { NodeLimits } from '../host/options.js';
+import type { MultiRaft } from '../multiraft/multi-raft.js';
+import type { NodeLimits } from '../multiraft/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';

@@ -1,7 +1,7 @@
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { type Build, type BuildInfo, toBuildInfo, checkBuildSupportsLevel } from '../base/feature-level.js';
-import { randomId } from '../host/members/admission.js';
+import { type Build, type BuildInfo, checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
+import { randomId } from '../multiraft/membership/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -78,7 +78,10 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   if (voters.length > 0 && peerCount === 0 && address === '') {
     const ownAddress = conf?.members.get(replica)?.address || 'host:port';
     const reason = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
-    return new EraftError('ERAFT_CONFIG', `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`);
+    return new EraftError(
+      'ERAFT_CONFIG',
+      `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`,
+    );
   }
   const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : voters.length === 0;
   const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
@@ -112,7 +115,10 @@ async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedD
   const { id, bootstrapId, mustExist, address, random, build, open } = dataDir;
   if (join === undefined) {
     const opening = open({ nodeId: id, bootstrapId, mustExist });
-    return { storage: await opening.catch((error: unknown) => openWithStoredIdentity(dataDir, error)), joined: undefined };
+    return {
+      storage: await opening.catch((error: unknown) => openWithStoredIdentity(dataDir, error)),
+      joined: undefined,
+    };
   }
   let storage: Storage;
   try {

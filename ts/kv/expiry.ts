@@ -1,7 +1,7 @@
 import type { Timer } from '../base/clock.js';
-import type { Replica } from '../host/replica.js';
+import type { Replica } from '../multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
-import { FRAME, encodeFrame } from '../proto/frame.js';
+import { encodeFrame, FRAME } from '../proto/frame.js';
 import type { KvContext } from './context.js';
 import type { PendingRequest } from './pending-request.js';
 
@@ -61,7 +61,8 @@ export class KeyExpiry {
     const { applier, id, isEstablishedLeader } = this.#replica;
     const { applied, target } = applier;
     if (applied >= this.#awaitedIndex) this.#scheduleNextBatch();
-    if (!isEstablishedLeader || this.#passCutoff !== null || (applied === this.#checkedIndex && applied === target)) return;
+    if (!isEstablishedLeader || this.#passCutoff !== null || (applied === this.#checkedIndex && applied === target))
+      return;
     this.#checkedIndex = applied;
     this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(id);
     if (this.#nextExpiryAt !== NEVER) this.#schedule();
@@ -75,8 +76,9 @@ export class KeyExpiry {
     if (this.#nextExpiryAt === NEVER) return false;
     if (this.#passCutoff === null && this.#nextExpiryAt <= this.#replica.logTime.now) this.#schedule();
     const now = this.#context.clock.now();
-    // a write barrier delays the log time write, but only briefly
-    if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now) this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
+    // A write barrier delays the log time write, but only briefly.
+    if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now)
+      this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
     return now < this.#delayReadsUntil;
   }
 
@@ -87,7 +89,8 @@ export class KeyExpiry {
 
   /** Writes log time, because the next leader continues from the time in the last entry. */
   persistLogTime(): void {
-    if (this.hasRunningTtls) this.#context.submit(logTimeFrame(this.#replica.id), { alive: true, reply: () => undefined });
+    if (this.hasRunningTtls)
+      this.#context.submit(logTimeFrame(this.#replica.id), { alive: true, reply: () => undefined });
   }
 
   stop(): void {

@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
-import { emitSafely } from '../base/user-callbacks.js';
 import { EraftError } from '../base/errors.js';
 import { SILENT_LOGGER } from '../base/logger.js';
 import { clearInterval, setInterval } from '../base/timers.js';
-import { MultiRaft } from '../host/multi-raft.js';
-import { StorageSnapshotFiles } from '../host/snapshots/storage-files.js';
-import type { BusyPoller } from '../host/busy-poll.js';
+import { emitSafely } from '../base/user-callbacks.js';
+import type { BusyPoller } from '../multiraft/busy-poll.js';
+import { MultiRaft } from '../multiraft/multi-raft.js';
+import { StorageSnapshotFiles } from '../multiraft/snapshot/storage-files.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
@@ -14,16 +14,16 @@ import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import { openDataDir } from './data-dir.js';
-import { prepareShutdown } from './shutdown.js';
+import { createBusyPoller, dataDirOptionsOf, type KvNodeOptions, resolveSettings, resolveTls } from './node-options.js';
 import type { PendingRequest } from './pending-request.js';
-import { resolveSettings, dataDirOptionsOf, type KvNodeOptions, resolveTls, createBusyPoller } from './node-options.js';
 import { KvService, type LeaderHint } from './service.js';
+import { prepareShutdown } from './shutdown.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
 import type { NodeRole } from './status/status.js';
 import { VitalSigns } from './status/vital-signs.js';
 
-export type { JoinResult, JoinRequest } from './data-dir.js';
+export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';
 
 export interface KvNodeEvents {
@@ -224,7 +224,9 @@ export class KvNode {
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
       revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
-      ...(isDown ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
+      ...(isDown
+        ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 }
+        : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
         (replica) => replica.id !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,

@@ -1,8 +1,8 @@
-import type { Replica } from '../host/replica.js';
+import type { Replica } from '../multiraft/replica.js';
 import type { KvContext } from './context.js';
-import { RequestBudget, type PendingRequest } from './pending-request.js';
-import type { ReadQueue } from './reads/read-queue.js';
+import { type PendingRequest, RequestBudget } from './pending-request.js';
 import { ReadExecutor } from './reads/read-executor.js';
+import type { ReadQueue } from './reads/read-queue.js';
 import { ResultDispatcher } from './result-dispatcher.js';
 import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';
@@ -34,7 +34,12 @@ export class LocalShards {
       lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
       watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
       markWaitingForLeader: (shard) => this.#waitingForLeader.add(shard),
-      reads: { executor: this.#readExecutor, readBudget, parkedBudget, markActive: (reads) => this.#activeReads.add(reads) },
+      reads: {
+        executor: this.#readExecutor,
+        readBudget,
+        parkedBudget,
+        markActive: (reads) => this.#activeReads.add(reads),
+      },
       results: new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes),
     };
     this.metaShard = this.add(multiRaft.group);
@@ -55,7 +60,9 @@ export class LocalShards {
   /** The shards whose keys are blocked by an unresolved transaction, for the status. At most 32 are listed. */
   get blockedTransactions(): { shard: number; coordinator: number }[] {
     return [...this.byGroup]
-      .flatMap(([shard, { transactions }]) => transactions.blockingCoordinators.map((coordinator) => ({ shard, coordinator })))
+      .flatMap(([shard, { transactions }]) =>
+        transactions.blockingCoordinators.map((coordinator) => ({ shard, coordinator })),
+      )
       .slice(0, 32);
   }
 

@@ -5,10 +5,16 @@ import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
-import { validateToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
+import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
 import { BUILD } from '../base/version.js';
-import { validateNodeOptions, DEFAULT_RAFT_TIMEOUTS, type RaftTimeouts, DEFAULT_NODE_LIMITS, type NodeLimits } from '../host/options.js';
-import { BusyPoller } from '../host/busy-poll.js';
+import { BusyPoller } from '../multiraft/busy-poll.js';
+import {
+  DEFAULT_NODE_LIMITS,
+  DEFAULT_RAFT_TIMEOUTS,
+  type NodeLimits,
+  type RaftTimeouts,
+  validateNodeOptions,
+} from '../multiraft/options.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import {
@@ -27,10 +33,10 @@ import { isWildcard, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
 import { TcpNetwork } from '../transport/tcp-network.js';
-import type { AccessPolicy } from './access/access-control.js';
-import type { UserOptions } from './access/user-handler.js';
-import type { DataDirOptions, JoinResult, JoinRequest } from './data-dir.js';
+import type { AccessPolicy } from './auth/access-control.js';
+import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
+import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
 
 /** The node's external dependencies. Tests replace them to run in virtual time. */
 export interface Environment {
@@ -116,7 +122,11 @@ export interface NodeSettings {
 }
 
 /** @param onProgress - Called when the storage engine has completed some work. */
-export function dataDirOptionsOf(options: KvNodeOptions, settings: NodeSettings, onProgress: () => void): DataDirOptions {
+export function dataDirOptionsOf(
+  options: KvNodeOptions,
+  settings: NodeSettings,
+  onProgress: () => void,
+): DataDirOptions {
   const { id, bootstrapId, peers, listen: address, random, build, tls } = settings;
   const open = options.environment?.openStorage ?? openStorage;
   const { join, mustExist, kind } = options;
@@ -165,7 +175,10 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
   if (options.join === undefined) validateNodeIds(id, peers);
   const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
-  const { electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs, heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs } = options;
+  const {
+    electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs,
+    heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
+  } = options;
   const times = { electionTimeoutMs, heartbeatIntervalMs };
   validateNodeOptions(limits, times);
   const keepAlive = options.keepAlive ?? true;
@@ -175,17 +188,25 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
   if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
     const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
-    throw new EraftError('ERAFT_CONFIG', `${reason}. Listen for peers on a specific address or host name of this machine`);
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `${reason}. Listen for peers on a specific address or host name of this machine`,
+    );
   }
   const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT_LOGGER, keepAlive, tls };
   const network = (nodeId: ReplicaId): Network => {
     if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
     const certificateProblem = tls === undefined ? '' : checkNodeIdentity(tls.credentials.nodeId, nodeId);
-    if (certificateProblem !== '') throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
+    if (certificateProblem !== '')
+      throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
     return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
   };
-  const bootstrapId = computeBootstrapId(options.clusterName ?? 'eraft', hasNoPeers ? [id] : [...peers.keys()], options.kind);
+  const bootstrapId = computeBootstrapId(
+    options.clusterName ?? 'eraft',
+    hasNoPeers ? [id] : [...peers.keys()],
+    options.kind,
+  );
   const build = options.environment?.build ?? BUILD;
   const { clientAddress = '', labels = {} } = options;
   assertValidLabels(labels);
@@ -212,17 +233,17 @@ function resolveUserOptions({ auth = false, rootToken, access, environment }: Pa
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
-    throw new EraftError('ERAFT_CONFIG', 'a root token is set, but access control is disabled. Add --auth (option: auth)');
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      'a root token is set, but access control is disabled. Add --auth (option: auth)',
+    );
   return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
 }
 
 function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
   for (const peer of [id, ...peers.keys()]) {
     if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
-      throw new EraftError(
-        'ERAFT_CONFIG',
-        `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`,
-      );
+      throw new EraftError('ERAFT_CONFIG', `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`);
     }
   }
   if (peers.size > 0 && !peers.has(id)) {

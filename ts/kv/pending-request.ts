@@ -1,7 +1,7 @@
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
-import type { ResponseSink, Requester } from './requester.js';
+import type { Requester, ResponseSink } from './requester.js';
 
 /** Counts the frames and bytes of a class of pending requests, against limits on both. */
 export class RequestBudget {

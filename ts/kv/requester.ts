@@ -1,5 +1,5 @@
 import type { SendCapacity } from '../base/send-capacity.js';
-import type { Caller } from './access/access-control.js';
+import type { Caller } from './auth/access-control.js';
 
 /** The sender of a request: a client connection, a forwarding peer, or an in-process client. */
 export interface Requester extends ResponseSink {

@@ -8,7 +8,11 @@ import type { Requester } from './requester.js';
  *
  * @param decode - Decodes the response body, which is valid only during the call.
  */
-export function awaitResponse<T>(send: (requester: Requester) => void, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
+export function awaitResponse<T>(
+  send: (requester: Requester) => void,
+  responseKind: number,
+  decode: (body: Uint8Array) => T,
+): Promise<T> {
   return new Promise((resolve, reject) => {
     const reply = (response: Uint8Array): void => {
       try {

@@ -2,7 +2,7 @@
 // and produces response frames.
 //
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
-// elections to ts/host. This module may import ts/host and the layers below it.
+// elections to ts/multiraft. This module may import ts/multiraft and the layers below it.
 //
 // kv-node.ts assembles a whole node from storage, network, `MultiRaft` and this service. shard.ts holds the request
 // state of one group, and local-shards.ts the state that all groups share. write-pipeline.ts proposes writes and
@@ -10,57 +10,56 @@
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
-// - ts/kv/watches: requests that wait for changes.
-// - ts/kv/loans: cross-shard transactions.
-// - ts/kv/cuts: cross-shard snapshots.
-// - ts/kv/splitting: splits shards that are too large or too busy.
-// - ts/kv/access: users, authentication and authorization.
+// - ts/kv/watch: requests that wait for changes.
+// - ts/kv/txn: cross-shard transactions.
+// - ts/kv/cross-shard-snapshot: cross-shard snapshots.
+// - ts/kv/split: splits shards that are too large or too busy.
+// - ts/kv/auth: users, authentication and authorization.
 // - ts/kv/admin: membership and placement requests.
-// - ts/kv/backups: backups and compaction requests.
+// - ts/kv/backup: backups and compaction requests.
 // - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
-import type { ReplicaId } from '../raft/messages.js';
-import type { AccessControl } from './access/access-control.js';
-import type { CachedValue } from './reads/cached-reads.js';
-import type { Requester } from './requester.js';
-import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
-import type { Gauges } from './status/metrics.js';
-import type { ClusterStatus, NodeStatus } from './status/status.js';
 import { withErrorHandler } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
-import type { Replica } from '../host/replica.js';
-import type { ReplicaListener } from '../host/replica.js';
-import type { MultiRaft, MultiRaftService } from '../host/multi-raft.js';
+import type { MultiRaft, MultiRaftService } from '../multiraft/multi-raft.js';
+import type { Replica, ReplicaListener } from '../multiraft/replica.js';
 import { FEATURE, type Hello } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { TlsContext } from '../tls/tls.js';
 import type { JoinRequest } from '../transport/network.js';
-import { handleJoinRequest } from './access/join.js';
-import { UserHandler } from './access/user-handler.js';
 import { MembershipHandler } from './admin/membership-handler.js';
 import { PlacementHandler } from './admin/placement-handler.js';
-import { BackupHandler } from './backups/backup-handler.js';
-import { BackupSource } from './backups/backup-source.js';
-import { CompactionHandler } from './backups/compaction-handler.js';
-import { SnapshotHandler } from './backups/snapshot-handler.js';
-import type { KvContext } from './context.js';
-import { CrossShardSnapshotHandler } from './cuts/handler.js';
+import type { AccessControl } from './auth/access-control.js';
+import { handleJoinRequest } from './auth/join.js';
+import type { UserOptions } from './auth/user-handler.js';
+import { UserHandler } from './auth/user-handler.js';
+import { BackupHandler } from './backup/backup-handler.js';
+import { BackupSource } from './backup/backup-source.js';
+import { CompactionHandler } from './backup/compaction-handler.js';
+import { SnapshotHandler } from './backup/snapshot-handler.js';
 import { clusterKindOf } from './bootstrap-id.js';
+import type { KvContext } from './context.js';
+import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import { LocalShards } from './local-shards.js';
 import { DeadlineWheel, type PendingRequest } from './pending-request.js';
+import type { CachedValue } from './reads/cached-reads.js';
 import { CachedReads } from './reads/cached-reads.js';
-import { RemoteShardRouter } from './routing/remote-shards.js';
+import type { Requester } from './requester.js';
 import { Forwarder } from './routing/forwarder.js';
+import type { HandshakeOptions } from './routing/handshake.js';
 import { HandshakeHandler } from './routing/handshake.js';
+import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
 import { LeaderTracker } from './routing/leader-tracker.js';
 import { explainNoLeader, explainNoRemoteLeader } from './routing/no-leader.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
+import { RemoteShardRouter } from './routing/remote-shards.js';
 import { Router } from './routing/router.js';
-import { AutoSplitter } from './splitting/splitter.js';
+import { AutoSplitter } from './split/splitter.js';
+import type { Gauges } from './status/metrics.js';
+import type { ClusterStatus, NodeStatus } from './status/status.js';
 import { StatusCollector } from './status/status-collector.js';
-import type { TlsContext } from '../tls/tls.js';
-import type { UserOptions } from './access/user-handler.js';
-import type { HandshakeOptions } from './routing/handshake.js';
 import type { VitalSigns } from './status/vital-signs.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
@@ -127,7 +126,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
       clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
       submit: (frame, requester) => this.#router.handle(frame, requester, true),
       reroute: (frame, pending) => this.#router.reroute(frame, pending),
-      hasLeader: (group) => Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.#shards.byGroup.get(group)?.replica.raft.leader),
+      hasLeader: (group) =>
+        Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.#shards.byGroup.get(group)?.replica.raft.leader),
       reject: (pending, error) => this.#reject(pending, error),
       rejectNotLeader: (pending) => this.#reject(pending, this.#leaders.notLeaderError(pending.group)),
     };
@@ -140,10 +140,21 @@ export class KvService implements MultiRaftService<PendingRequest> {
     const sendToPeer: Router['sendToPeer'] = (frame, requester, to, deadlineMs) =>
       this.#router.sendToPeer(frame, requester, to, deadlineMs);
     // A replicated state machine is never split, because each of its nodes needs the whole journal.
-    this.#splitter = new AutoSplitter(this.#context, clusterKindOf(options.bootstrapId) === 'engine' ? new Map() : this.#shards.byGroup);
-    const shardProblems = () => ({ blockedSplits: this.#splitter.blockedSplits, blockedTransactions: this.#shards.blockedTransactions });
+    this.#splitter = new AutoSplitter(
+      this.#context,
+      clusterKindOf(options.bootstrapId) === 'engine' ? new Map() : this.#shards.byGroup,
+    );
+    const shardProblems = () => ({
+      blockedSplits: this.#splitter.blockedSplits,
+      blockedTransactions: this.#shards.blockedTransactions,
+    });
     this.#statusCollector = new StatusCollector(options, shardProblems, sendToPeer);
-    this.#crossShardSnapshots = new CrossShardSnapshotHandler(this.#context, { ...options, shards: this.#shards, forwarder: this.#forwarder, sendToPeer });
+    this.#crossShardSnapshots = new CrossShardSnapshotHandler(this.#context, {
+      ...options,
+      shards: this.#shards,
+      forwarder: this.#forwarder,
+      sendToPeer,
+    });
     this.#backupSource = new BackupSource(this.#context, this.snapshots, this.#crossShardSnapshots.coordinator);
     this.#backups = new BackupHandler(this.#context, this.#backupSource);
     this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
@@ -160,8 +171,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
       context: this.#context,
       handshakes: this.#handshakes,
       shards: this.#shards.byGroup,
-      remoteShards: new RemoteShardRouter(this.#context, this.#forwarder, this.#shards.shared.leaderWaitBudget, (node) =>
-        this.#leaders.addressOf(node),
+      remoteShards: new RemoteShardRouter(
+        this.#context,
+        this.#forwarder,
+        this.#shards.shared.leaderWaitBudget,
+        (node) => this.#leaders.addressOf(node),
       ),
       forwarder: this.#forwarder,
       deadlines: this.#deadlines,
@@ -358,7 +372,9 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#deadlines.advance(now, (pending) => {
       const shard = this.#shards.byGroup.get(pending.group);
       const code = pending.expire(
-        shard === undefined ? explainNoRemoteLeader(this.#options, pending.group) : explainNoLeader(this.#options, shard.replica),
+        shard === undefined
+          ? explainNoRemoteLeader(this.#options, pending.group)
+          : explainNoLeader(this.#options, shard.replica),
       );
       if (code !== null) this.#options.counters.countRejection(code);
     });
@@ -384,7 +400,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
   }
 
   onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
-    handleJoinRequest({ access: this.access, handle: (request, requester) => this.#router.handle(request, requester) }, frame, connection);
+    handleJoinRequest(
+      { access: this.access, handle: (request, requester) => this.#router.handle(request, requester) },
+      frame,
+      connection,
+    );
   }
 
   onConnected(id: ReplicaId, connected: boolean): void {
@@ -405,7 +425,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   }
 
   #reject(pending: PendingRequest, error: EraftError): void {
-    // a lock conflict is retried, so it is not counted as a rejection
+    // A lock conflict is retried, so it is not counted as a rejection.
     if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.countRejection(error.code);
     pending.fail(error);
   }

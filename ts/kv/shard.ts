@@ -1,20 +1,20 @@
 import { EraftError } from '../base/errors.js';
-import type { Replica } from '../host/replica.js';
-import type { ReplicaListener } from '../host/replica.js';
-import type { PendingRecord } from '../host/log/proposals.js';
+import type { PendingRecord } from '../multiraft/log/proposals.js';
+import type { Replica, ReplicaListener } from '../multiraft/replica.js';
 import type { KvContext } from './context.js';
 import { KeyExpiry } from './expiry.js';
-import { Transactions } from './loans/transactions.js';
-import type { RequestBudget, PendingRequest } from './pending-request.js';
+import type { PendingRequest, RequestBudget } from './pending-request.js';
 import { ReadQueue, type SharedReadState } from './reads/read-queue.js';
 import type { ResultDispatcher } from './result-dispatcher.js';
 import { LeaderHints } from './routing/leader-hints.js';
 import { LeaderWaitQueue } from './routing/leader-wait-queue.js';
-import { LoadMeter } from './splitting/load-meter.js';
-import { ChangeFeed } from './watches/change-feed.js';
+import { LoadMeter } from './split/load-meter.js';
+import { Transactions } from './txn/transactions.js';
+import { ChangeFeed } from './watch/change-feed.js';
 import { type WriteBudgets, WritePipeline } from './write-pipeline.js';
 
-const REPLICA_MOVED_MESSAGE = 'the replica that was handling the write moved to another node. The write may have been applied';
+const REPLICA_MOVED_MESSAGE =
+  'the replica that was handling the write moved to another node. The write may have been applied';
 
 /** The state that all shards of a node share. The budgets apply to all shards together. */
 export interface SharedShardState extends WriteBudgets {
@@ -48,10 +48,17 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.replica = replica;
     this.meter = new LoadMeter(context.random);
     this.writes = new WritePipeline(context, replica, shared, this.meter);
-    this.transactions = new Transactions({ context, replica, writes: this.writes, lockWaitBudget: shared.lockWaitBudget });
+    this.transactions = new Transactions({
+      context,
+      replica,
+      writes: this.writes,
+      lockWaitBudget: shared.lockWaitBudget,
+    });
     this.expiry = new KeyExpiry(context, replica);
     this.reads = new ReadQueue(context, replica, shared.reads, this.expiry, this.meter);
-    this.leaderWaitQueue = new LeaderWaitQueue(context, shared.leaderWaitBudget, () => shared.markWaitingForLeader(this));
+    this.leaderWaitQueue = new LeaderWaitQueue(context, shared.leaderWaitBudget, () =>
+      shared.markWaitingForLeader(this),
+    );
     this.leaderHints = new LeaderHints(context.multiRaft.membership.id, replica.id);
     this.#context = context;
     this.#shared = shared;
@@ -107,11 +114,14 @@ export class Shard implements ReplicaListener<PendingRequest> {
   /** Fails all pending requests, because the replica has been removed from this node. */
   onRemoved(): void {
     this.writes.onLeadershipChange(false, Number.POSITIVE_INFINITY);
-    this.failAll((inDoubt) => (inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError()));
+    this.failAll((inDoubt) =>
+      inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError(),
+    );
   }
 
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    for (const component of [this.writes, this.reads, this.leaderWaitQueue, this.#changeFeed]) component?.failAll(makeError);
+    for (const component of [this.writes, this.reads, this.leaderWaitQueue, this.#changeFeed])
+      component?.failAll(makeError);
     this.expiry.stop();
     this.transactions.stop();
   }

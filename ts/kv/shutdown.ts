@@ -1,5 +1,5 @@
 import type { Clock } from '../base/clock.js';
-import type { MultiRaft } from '../host/multi-raft.js';
+import type { MultiRaft } from '../multiraft/multi-raft.js';
 import { logTimeFrame } from './expiry.js';
 import type { PendingRequest } from './pending-request.js';
 import type { KvService } from './service.js';
@@ -21,9 +21,14 @@ const ELECTION_TIMEOUTS_MAX = 2;
  *
  * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
-export function prepareShutdown(multiRaft: MultiRaft<PendingRequest>, service: KvService, clock: Clock): Promise<boolean> {
+export function prepareShutdown(
+  multiRaft: MultiRaft<PendingRequest>,
+  service: KvService,
+  clock: Clock,
+): Promise<boolean> {
   const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
-  for (const group of pendingTimeWrites) service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
+  for (const group of pendingTimeWrites)
+    service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
   const leaders = multiRaft.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
   const transferring = multiRaft.failure === null ? leaders.filter((node) => node.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);

@@ -1,14 +1,14 @@
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
-import { isUnhealthy } from '../host/disk-health.js';
-import type { Replica } from '../host/replica.js';
-import type { PendingRecord } from '../host/log/proposals.js';
+import { isUnhealthy } from '../multiraft/disk-health.js';
+import type { PendingRecord } from '../multiraft/log/proposals.js';
+import type { Replica } from '../multiraft/replica.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
 import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
-import type { RequestBudget, PendingRequest } from './pending-request.js';
-import type { LoadMeter } from './splitting/load-meter.js';
+import type { PendingRequest, RequestBudget } from './pending-request.js';
+import type { LoadMeter } from './split/load-meter.js';
 
 const BATCH_PREFIX_BYTES = 8; // a u32 length and four zero bytes
 
@@ -57,7 +57,11 @@ export class WritePipeline {
    * the call.
    */
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
-    const commands = this.admit(frame, pending, pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget);
+    const commands = this.admit(
+      frame,
+      pending,
+      pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget,
+    );
     if (commands === 0) return false;
     pending.dispatchState = 'in-doubt';
     this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
@@ -101,10 +105,7 @@ export class WritePipeline {
       else
         this.#context.reject(
           pending,
-          new EraftError(
-            'ERAFT_OVERLOADED',
-            'too many writes are waiting to be committed by a quorum. Retry later',
-          ),
+          new EraftError('ERAFT_OVERLOADED', 'too many writes are waiting to be committed by a quorum. Retry later'),
         );
     }
   }
@@ -199,13 +200,21 @@ export class WritePipeline {
     let responseCount = 0;
     for (const pending of waiters) {
       if (responseCount++ >= batches) {
-        const message = 'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
+        const message =
+          'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
         this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
       const length = u32At(buffer, offset);
       const resultOffset = offset + BATCH_PREFIX_BYTES;
-      writeFrameHeader(buffer, resultOffset - FRAME_HEADER_BYTES, FRAME.writeReply, pending.group, pending.requestId, 0);
+      writeFrameHeader(
+        buffer,
+        resultOffset - FRAME_HEADER_BYTES,
+        FRAME.writeReply,
+        pending.group,
+        pending.requestId,
+        0,
+      );
       pending.reply(buffer.subarray(resultOffset - FRAME_HEADER_BYTES, resultOffset + length));
       offset = resultOffset + Math.ceil(length / 8) * 8;
     }

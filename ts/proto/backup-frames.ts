@@ -1,6 +1,6 @@
 // Codecs for the frames that download a backup chunk by chunk, and for those that compact the log on every node.
 import { Builder } from 'flatbuffers';
-import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import * as wire from './generated/client.js';
 import { malformed, TableReader } from './table-reader.js';
 
@@ -111,7 +111,8 @@ export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {
   } catch {
     throw malformed('the compaction reply is not valid JSON');
   }
-  if (!Array.isArray(compactions) || !compactions.every(isCompaction)) throw malformed('the compaction reply lacks required fields');
+  if (!Array.isArray(compactions) || !compactions.every(isCompaction))
+    throw malformed('the compaction reply lacks required fields');
   return compactions;
 }
 

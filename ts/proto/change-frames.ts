@@ -2,7 +2,7 @@
 
 import { Builder } from 'flatbuffers';
 import { LIMITS } from '../base/limits.js';
-import { FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
@@ -45,7 +45,18 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   const nextUnsentKey = Wire.createUnsentVector(builder, request.nextUnsentKey);
   const cluster = builder.createString(request.cluster);
   builder.finish(
-    Wire.createChangeRequest(builder, BigInt(position), first, end, nextUnsentKey, kinds, pageBytes, keysOnly, longPoll, cluster),
+    Wire.createChangeRequest(
+      builder,
+      BigInt(position),
+      first,
+      end,
+      nextUnsentKey,
+      kinds,
+      pageBytes,
+      keysOnly,
+      longPoll,
+      cluster,
+    ),
   );
   return encodeFrame(FRAME.watch, request.group, 0, 0, builder.asUint8Array());
 }
@@ -144,7 +155,10 @@ export class ChangeReader {
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeChangeLogEnd(position: number, value: Uint8Array): ChangeLogPosition & { readonly end: Uint8Array } {
+export function decodeChangeLogEnd(
+  position: number,
+  value: Uint8Array,
+): ChangeLogPosition & { readonly end: Uint8Array } {
   const endKeyOffset = 4 + CLUSTER_DIGITS / 2;
   if (value.length < endKeyOffset) throw malformed('truncated change log position');
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);

@@ -13,9 +13,9 @@
 import { randomBytes } from 'node:crypto';
 import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
-import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
-import { u16At, u32At } from './integers.js';
+import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
 import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
+import { u16At, u32At } from './integers.js';
 import { malformed, readI64, TableReader } from './table-reader.js';
 
 /** Command kinds. proto/command.fbs describes each kind and each flag. */
@@ -48,7 +48,14 @@ export const COMMAND = {
   forget: 37,
 } as const;
 
-export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, aclScoped: 16, crossShard: 32 } as const;
+export const COMMAND_FLAG = {
+  previous: 1,
+  fromEnd: 2,
+  resp3: 4,
+  ifUnchanged: 8,
+  aclScoped: 16,
+  crossShard: 32,
+} as const;
 export const COMMAND_HEADER_BYTES = 24;
 
 /** The smallest valid key: a single zero byte. */
@@ -150,7 +157,9 @@ export class CommandBuffer {
  * `stampSession` and `stampRequest`.
  */
 export function allocateWriteFrame(headerCount: number, dataBytes: number): Buffer {
-  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headerCount * COMMAND_HEADER_BYTES + dataBytes);
+  const frame = Buffer.allocUnsafe(
+    FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headerCount * COMMAND_HEADER_BYTES + dataBytes,
+  );
   const body = FRAME_HEADER_BYTES;
   frame.fill(0, 0, body + HEADERS_OFFSET);
   frame.writeUInt32LE(20, body);
@@ -191,7 +200,8 @@ export interface SessionCredentials {
  */
 export function generateSessionSecret(random?: Random): Uint8Array {
   const secret = random === undefined ? randomBytes(8) : Buffer.alloc(8);
-  if (random !== undefined) for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_POW_32), offset);
+  if (random !== undefined)
+    for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_POW_32), offset);
   secret[0] = (secret[0] ?? 0) | 1; // an all-zero secret means "no session"
   return secret;
 }

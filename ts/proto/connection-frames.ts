@@ -2,7 +2,7 @@
 // they use the FlatBuffers builder.
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
-import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import * as wire from './generated/client.js';
 import { TableReader } from './table-reader.js';
 
@@ -196,13 +196,17 @@ export function decodeError(body: Uint8Array): EraftError {
   const bytesMax = table.u64(6);
   const knownCode = errorCodeFromWire(wireCode);
   const code = codeForOutcome(knownCode, outcome);
-  return new EraftError(code, knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message, {
-    outcome,
-    leader: leader === 0 ? undefined : { id: leader, address },
-    shard: table.u32(7) || undefined,
-    bytes: bytesMax === 0 ? undefined : bytes,
-    bytesMax: bytesMax === 0 ? undefined : bytesMax,
-  });
+  return new EraftError(
+    code,
+    knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message,
+    {
+      outcome,
+      leader: leader === 0 ? undefined : { id: leader, address },
+      shard: table.u32(7) || undefined,
+      bytes: bytesMax === 0 ? undefined : bytes,
+      bytesMax: bytesMax === 0 ? undefined : bytesMax,
+    },
+  );
 }
 
 /** Chooses the error code, so that an `unknown` outcome never gets a code that guarantees `not-applied`. */

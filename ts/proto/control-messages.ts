@@ -2,7 +2,7 @@
 // are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
 
 import { UINT32_MAX } from '../base/limits.js';
-import { type Validator, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
+import { isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -62,14 +62,14 @@ export type ControlMessage =
   | { readonly type: 'woken'; readonly group: number }
   | ({ readonly type: 'shard' } & ShardDescriptor)
   /**
-   * Anti-entropy: hash sums over the sender's shard map (ts/cluster/digest.ts). `group` is the meta group. A single sum
+   * Anti-entropy: hash sums over the sender's shard map (ts/placement/digest.ts). `group` is the meta group. A single sum
    * covers the whole map. If it differs, the receiver replies with one sum per bucket, and is then sent the descriptors
    * of the buckets that differ.
    */
   | { readonly type: 'known'; readonly group: number; readonly sums: readonly number[] }
   /**
    * The number of nodes that the sender cannot reach, among the members of the configuration at log index `conf`
-   * (ts/host/peers/partial-partition.ts). `group` is the meta group.
+   * (ts/multiraft/peers/partial-partition.ts). `group` is the meta group.
    */
   | { readonly type: 'misses'; readonly group: number; readonly confIndex: number; readonly count: number }
   /** The sender receives nothing from the receiver, which must reconnect. */
@@ -134,7 +134,8 @@ export function decodeControlMessages(head: Uint8Array): readonly ControlMessage
   } catch {
     throw malformed('the control messages are not valid JSON');
   }
-  if (!Array.isArray(messages) || messages.length > MESSAGES_PER_FRAME_MAX || !messages.every(isControlMessage)) throw malformed('invalid control messages');
+  if (!Array.isArray(messages) || messages.length > MESSAGES_PER_FRAME_MAX || !messages.every(isControlMessage))
+    throw malformed('invalid control messages');
   return messages;
 }
 
@@ -147,7 +148,13 @@ const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
   absent: {},
   here: {},
-  summons: { replica: isId, isVoter: isBoolean, index: isNonNegativeInteger, conf: isString(CONF_LENGTH_MAX), start: isKey },
+  summons: {
+    replica: isId,
+    isVoter: isBoolean,
+    index: isNonNegativeInteger,
+    conf: isString(CONF_LENGTH_MAX),
+    start: isKey,
+  },
   gone: { replica: isId },
   whether: { replica: isId },
   lost: { replica: isId },
@@ -157,7 +164,14 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   unheard: {},
   shard: {
     ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
-    ...{ nodes: isNodeList, learners: isNodeList, leader: isNonNegativeInteger, hasSteppedDown: isBoolean, bytes: isNonNegativeInteger, conf: isNonNegativeInteger },
+    ...{
+      nodes: isNodeList,
+      learners: isNodeList,
+      leader: isNonNegativeInteger,
+      hasSteppedDown: isBoolean,
+      bytes: isNonNegativeInteger,
+      conf: isNonNegativeInteger,
+    },
     origin: isOptional(isOrigin),
   },
   known: { sums: isSumList },

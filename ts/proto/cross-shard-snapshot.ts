@@ -3,9 +3,9 @@
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { META_GROUP, FRAME } from './frame.js';
-import { type Validator, hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf } from './json-validators.js';
+import { FRAME, META_GROUP } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
+import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, type Validator } from './json-validators.js';
 import { malformed } from './table-reader.js';
 
 export interface HexKeyRange {
@@ -61,7 +61,8 @@ export function findShardForKey<S extends HexKeyRange>(shards: readonly S[], key
   return shard !== undefined && (shard.end === '' || key < shard.end) ? shard : undefined;
 }
 
-export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number => Number(a.first > b.first) - Number(a.first < b.first);
+export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number =>
+  Number(a.first > b.first) - Number(a.first < b.first);
 
 const isKey: Validator = (key) =>
   typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
@@ -74,7 +75,10 @@ function isRangeList(extraFields: Readonly<Record<string, Validator>>): Validato
   return (value) => isList(value) && (value as HexKeyRange[]).every(isOrdered);
 }
 
-const isSnapshot = hasFields({ id: isNonNegativeInteger, shards: isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger }) });
+const isSnapshot = hasFields({
+  id: isNonNegativeInteger,
+  shards: isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger }),
+});
 
 const REQUEST_VALIDATORS = new Map<unknown, Validator>([
   ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean })],
@@ -92,7 +96,8 @@ export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotReque
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSnapshotRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('invalid cross-shard snapshot request');
+  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'what'))?.(request) !== true)
+    throw malformed('invalid cross-shard snapshot request');
   return sanitizeRequest(request as CrossShardSnapshotRequest);
 }
 
@@ -105,15 +110,23 @@ export function encodeCrossShardSnapshot(snapshot: CrossShardSnapshot, group: nu
 export function decodeCrossShardSnapshot(body: Uint8Array): CrossShardSnapshot {
   const snapshot = decodeJson(body, LIMITS.clientFrameBytesMax);
   const { activeCoordinators } = snapshot as CrossShardSnapshot;
-  if (!isSnapshot(snapshot) || !isOptional(isNonNegativeInteger)(activeCoordinators)) throw malformed('invalid cross-shard snapshot reply');
-  return { ...sanitizeSnapshot(snapshot as CrossShardSnapshot), ...(activeCoordinators !== undefined && { activeCoordinators }) };
+  if (!isSnapshot(snapshot) || !isOptional(isNonNegativeInteger)(activeCoordinators))
+    throw malformed('invalid cross-shard snapshot reply');
+  return {
+    ...sanitizeSnapshot(snapshot as CrossShardSnapshot),
+    ...(activeCoordinators !== undefined && { activeCoordinators }),
+  };
 }
 
 /** Copies only the validated fields, because parts of the request are retained and sent to other nodes. */
 function sanitizeRequest(request: CrossShardSnapshotRequest): CrossShardSnapshotRequest {
   switch (request.type) {
     case 'open':
-      return { type: 'open', ranges: request.ranges.map(({ first, end }) => ({ first, end })), isShortLived: request.isShortLived };
+      return {
+        type: 'open',
+        ranges: request.ranges.map(({ first, end }) => ({ first, end })),
+        isShortLived: request.isShortLived,
+      };
     case 'close':
       return { type: 'close', id: request.id, isShortLived: request.isShortLived };
     case 'look':
@@ -132,6 +145,7 @@ function sanitizeSnapshot({ id, shards }: CrossShardSnapshot): CrossShardSnapsho
 function checkFrameSize(frame: Uint8Array): Uint8Array {
   const details = { bytes: frame.length, bytesMax: LIMITS.clientFrameBytesMax };
   if (details.bytes <= details.bytesMax) return frame;
-  const message = 'the shard boundaries of this cross-shard snapshot do not fit in one frame. Read fewer shards at a time';
+  const message =
+    'the shard boundaries of this cross-shard snapshot do not fit in one frame. Read fewer shards at a time';
   throw new EraftError('ERAFT_FRAME_TOO_LARGE', message, details);
 }

@@ -1,8 +1,8 @@
 // Reads the entries of a ReadResult or a ScanPage in one pass.
 
 import type { OwnedBytes } from '../base/bytes.js';
-import { SliceCopier } from './slice-copier.js';
 import { u32At } from './integers.js';
+import { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, type Span, type TableReader } from './table-reader.js';
 
 const ENTRY_BYTES = 16;
@@ -52,8 +52,10 @@ export class EntryReader {
       const keyLengthAndFlags = u32At(body, offset + 4);
       const present = (keyLengthAndFlags & PRESENT) !== 0;
       const keyBytes = keyLengthAndFlags & KEY_LENGTH_MASK;
-      if (!present && (keyLengthAndFlags !== 0 || valueBytes !== 0)) throw malformed('an absent entry has flags or a nonzero length');
-      if (hasKeys ? !present || keyBytes === 0 || (keyLengthAndFlags & VALUE_OMITTED) !== 0 : keyBytes !== 0) throw malformed('invalid entry header');
+      if (!present && (keyLengthAndFlags !== 0 || valueBytes !== 0))
+        throw malformed('an absent entry has flags or a nonzero length');
+      if (hasKeys ? !present || keyBytes === 0 || (keyLengthAndFlags & VALUE_OMITTED) !== 0 : keyBytes !== 0)
+        throw malformed('invalid entry header');
       if ((keyLengthAndFlags & VALUE_OMITTED) === 0) bytes += valueBytes;
       else this.hasOmittedValues = true;
       bytes += keyBytes;

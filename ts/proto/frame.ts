@@ -75,7 +75,8 @@ export interface FrameHeader {
  * @throws ERAFT_BAD_REQUEST if the frame is shorter than a header.
  */
 export function readFrameHeader(frame: Uint8Array): FrameHeader {
-  if (frame.length < FRAME_HEADER_BYTES) throw malformed(`the frame has ${frame.length} bytes, but its header needs 16`);
+  if (frame.length < FRAME_HEADER_BYTES)
+    throw malformed(`the frame has ${frame.length} bytes, but its header needs 16`);
   const kind = frame[0] ?? 0;
   return { kind, group: u32At(frame, 4), request: u32At(frame, 8), deadlineMs: u32At(frame, 12) };
 }

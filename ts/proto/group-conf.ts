@@ -5,7 +5,13 @@ import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
-import { isSplitLimitOverrides, pickSplitLimits, type ShardOrigin, SPLIT_CAUSES, type SplitLimits } from './splitting.js';
+import {
+  isSplitLimitOverrides,
+  pickSplitLimits,
+  type ShardOrigin,
+  SPLIT_CAUSES,
+  type SplitLimits,
+} from './splitting.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** Role bits. In a joint configuration, a member that votes in both halves has both `voter` and `outgoing`. */
@@ -62,7 +68,8 @@ export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUI
 
 /** Returns the voters and learners in the form that the Raft core uses. */
 export function confStateOf({ members }: GroupConf): ConfState {
-  const idsWithRole = (role: number): ReplicaId[] => [...members].filter(([, m]) => (m.role & role) !== 0).map(([id]) => id);
+  const idsWithRole = (role: number): ReplicaId[] =>
+    [...members].filter(([, m]) => (m.role & role) !== 0).map(([id]) => id);
   return { voters: idsWithRole(ROLE.voter), outgoing: idsWithRole(ROLE.outgoing), learners: idsWithRole(ROLE.learner) };
 }
 
@@ -90,9 +97,23 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const vector = ConfTable.createMembersVector(builder, offsets);
   const { size = 0, load = 0 } = splitLimits;
   const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
-  const originFields = [origin?.from ?? 0, SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'), BigInt(origin?.limit ?? 0)] as const;
+  const originFields = [
+    origin?.from ?? 0,
+    SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'),
+    BigInt(origin?.limit ?? 0),
+  ] as const;
   builder.finish(
-    ConfTable.createConfState(builder, vector, BigInt(nextId), voters, level.number, since, parent, ...limits, ...originFields),
+    ConfTable.createConfState(
+      builder,
+      vector,
+      BigInt(nextId),
+      voters,
+      level.number,
+      since,
+      parent,
+      ...limits,
+      ...originFields,
+    ),
   );
   return builder.asUint8Array().slice();
 }
@@ -111,7 +132,8 @@ export function decodeGroupConf(bytes: Uint8Array): GroupConf {
 function parseGroupConf(bytes: Uint8Array): GroupConf {
   const table = new TableReader(bytes);
   const { start, count } = table.vector(0, 4);
-  if (!(count > 0 && count <= MEMBERS_MAX)) throw malformed(`the group has ${count} members, expected 1 to ${MEMBERS_MAX}`);
+  if (!(count > 0 && count <= MEMBERS_MAX))
+    throw malformed(`the group has ${count} members, expected 1 to ${MEMBERS_MAX}`);
   const members = new Map<ReplicaId, Member>();
   let previousId = 0;
   for (let i = 0; i < count; i++) {
@@ -124,7 +146,8 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     previousId = id;
   }
   const [nextId, voters] = [table.u64(1), table.u8(2)];
-  if (nextId !== 0 && nextId <= previousId) throw malformed(`the next member id ${nextId} is not above the existing id ${previousId}`);
+  if (nextId !== 0 && nextId <= previousId)
+    throw malformed(`the next member id ${nextId} is not above the existing id ${previousId}`);
   if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
   const hasRole = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
   if (!hasRole(ROLE.voter)) throw malformed('the group has no voter');

@@ -20,5 +20,7 @@ export function isListOf(validator: Validator, lengthMax = Number.POSITIVE_INFIN
 export function hasFields(fields: Readonly<Record<string, Validator>>): Validator {
   const validators = Object.entries(fields);
   return (value) =>
-    typeof value === 'object' && value !== null && validators.every(([name, validator]) => validator(Reflect.get(value, name)));
+    typeof value === 'object' &&
+    value !== null &&
+    validators.every(([name, validator]) => validator(Reflect.get(value, name)));
 }

@@ -5,8 +5,8 @@ import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { FRAME } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
-import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
 import { decodeJson, encodeJson } from './json-frames.js';
+import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
 import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 

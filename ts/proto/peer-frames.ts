@@ -217,7 +217,8 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
   const table = new TableReader(head);
   const vector = table.vector(0, RAFT_MESSAGE_BYTES);
   const { count } = vector;
-  if (count > RAFT_MESSAGES_MAX) throw malformed(`the frame has ${count} Raft messages; the limit is ${RAFT_MESSAGES_MAX}`);
+  if (count > RAFT_MESSAGES_MAX)
+    throw malformed(`the frame has ${count} Raft messages; the limit is ${RAFT_MESSAGES_MAX}`);
   const messages: IncomingMessage[] = [];
   let start = 0;
   for (let i = 0; i < count; i++) {
@@ -241,7 +242,8 @@ function readMessage(head: Uint8Array, offset: number, start: number): IncomingM
   const recordBytes = u32At(head, offset + 104);
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
-    if (recordBytes > 0 !== message.last > message.index) throw malformed('the index range of an append does not match its records');
+    if (recordBytes > 0 !== message.last > message.index)
+      throw malformed('the index range of an append does not match its records');
   } else if (recordBytes > 0) throw malformed(`a ${type} message must not carry log records`);
   return { group: u32At(head, offset + 4), message, entries, start, end: start + recordBytes };
 }

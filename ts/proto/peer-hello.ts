@@ -5,8 +5,8 @@ import type { Labels } from '../base/labels.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { u32At } from './integers.js';
-import { PEER_FRAME } from './peer-frames.js';
 import { finishPeerFrame } from './peer-frame-builder.js';
+import { PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** A directory id, as 16 hex digits. */

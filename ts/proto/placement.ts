@@ -2,9 +2,9 @@
 // docs/protocol.md describes each field.
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
-import { META_GROUP, FRAME } from './frame.js';
-import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
+import { FRAME, META_GROUP } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
+import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
 import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table-reader.js';
 
@@ -99,10 +99,19 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const { what: type, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
-    body,
-    JSON_BYTES_MAX,
-  ) as Readonly<Record<string, unknown>>;
+  const {
+    what: type,
+    at,
+    key,
+    shard,
+    node,
+    nodes,
+    count,
+    by,
+    limit,
+    start,
+    end,
+  } = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
   switch (type) {
     case 'shards':
       return at === undefined ? { type } : { type, at: requireInteger(at, Number.MAX_SAFE_INTEGER) };
@@ -110,12 +119,18 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
       if (isKey(key)) return { type, key };
       throw malformed('the split key is not valid base64 or is too long');
     case 'outgrown':
-      if (!isKey(start) || !isKey(end) || !isKey(key)) throw malformed('a key of the split request is not valid base64 or is too long');
+      if (!isKey(start) || !isKey(end) || !isKey(key))
+        throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
       return { type, by, limit: requireInteger(limit, SPLIT_LIMIT_MAX), start, end, key };
     case 'move':
-      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
-      return { type, shard: requireInteger(shard, UINT32_MAX), nodes: nodes.map((node) => requireInteger(node, UINT32_MAX)) };
+      if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX)
+        throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
+      return {
+        type,
+        shard: requireInteger(shard, UINT32_MAX),
+        nodes: nodes.map((node) => requireInteger(node, UINT32_MAX)),
+      };
     case 'lead':
       return { type, shard: requireInteger(shard, UINT32_MAX), node: requireInteger(node, UINT32_MAX) };
     case 'release':

@@ -13,8 +13,8 @@
 import type { Bytes } from '../base/bytes.js';
 import { EntryReader } from './entry-reader.js';
 import { FRAME_HEADER_BYTES } from './frame.js';
-import { u32At } from './integers.js';
 import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
+import { u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /**
@@ -112,7 +112,8 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
   const consistency = table.u8(0);
   const flags = table.u8(1);
   if (consistency > CONSISTENCY.crossShardSnapshot) throw malformed(`invalid consistency level ${consistency}`);
-  if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime)) throw malformed(`unknown read flags ${flags}`);
+  if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime))
+    throw malformed(`unknown read flags ${flags}`);
   const keyCount = table.vector(3, 4).count;
   table.vector(4, 1);
   return {

@@ -95,7 +95,8 @@ export class ResultReader {
       readI64(body, offset + 16);
     }
     if (pendingConditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
-    if (this.hasResults && commands !== this.count) throw malformed('the number of results does not match the command count');
+    if (this.hasResults && commands !== this.count)
+      throw malformed('the number of results does not match the command count');
     if (bytes !== dataBytes) throw malformed('the value lengths do not match the data length');
   }
 

@@ -1,7 +1,7 @@
 // Codecs for ScanRequest and ScanPage, with which a client reads a key range page by page.
 import { Builder } from 'flatbuffers';
 import { EntryReader } from './entry-reader.js';
-import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ScanRequest as Wire } from './generated/command/scan-request.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';

@@ -4,7 +4,7 @@
 import { Builder } from 'flatbuffers';
 import { compareBytes } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
-import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, type Span, TableReader } from './table-reader.js';
@@ -64,7 +64,10 @@ export function encodeShardsRequest(request: number, deadlineMs: number): Uint8A
 export function encodeShardMap(map: ShardMap, group: number, request: number): Uint8Array {
   const shared = map.shards.map(({ start }, i) => commonPrefixLength(map.shards[i - 1]?.start ?? NO_BYTES, start));
   const builder = new Builder(map.shards.length * (HEADER_BYTES + 16) + 64);
-  const data = Wire.createDataVector(builder, Buffer.concat(map.shards.map(({ start }, i) => start.subarray(shared[i]))));
+  const data = Wire.createDataVector(
+    builder,
+    Buffer.concat(map.shards.map(({ start }, i) => start.subarray(shared[i]))),
+  );
   Wire.startShardsVector(builder, map.shards.length);
   for (let i = map.shards.length - 1; i >= 0; i--) {
     const { start, group: shardGroup } = map.shards[i] ?? { start: NO_BYTES, group: 0 };
@@ -114,7 +117,8 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
     const start = starts.subarray(writeOffset, writeOffset + shared + length);
     for (let i = 0; i < shared; i++) start[i] = previousStart[i] ?? 0;
     for (let i = 0; i < length; i++) start[shared + i] = body[readOffset + i] ?? 0;
-    if (shards.length > 0 && !isGreater(start, previousStart, shared)) throw malformed('the shards are not sorted by start key');
+    if (shards.length > 0 && !isGreater(start, previousStart, shared))
+      throw malformed('the shards are not sorted by start key');
     if (group === 0 || groups.has(group)) throw malformed(`group id ${group} in the shard map is zero or duplicated`);
     groups.add(group);
     shards.push({ start, group });
@@ -133,12 +137,14 @@ function decodedStartsBytes(body: Uint8Array, headers: Span, data: Span): number
   for (let offset = headers.start; offset < headers.start + headers.count * HEADER_BYTES; offset += HEADER_BYTES) {
     const length = u16At(body, offset + 6);
     const keyBytes = u16At(body, offset + 4) + length;
-    if (keyBytes > LIMITS.keyBytesMax) throw malformed(`a start key of ${keyBytes} bytes exceeds the limit of ${LIMITS.keyBytesMax}`);
+    if (keyBytes > LIMITS.keyBytesMax)
+      throw malformed(`a start key of ${keyBytes} bytes exceeds the limit of ${LIMITS.keyBytesMax}`);
     suffixBytes += length;
     bytes += keyBytes;
   }
   if (suffixBytes !== data.count) throw malformed('the start key lengths do not match the data length');
-  if (bytes > STARTS_BYTES_MAX) throw malformed(`the start keys total ${bytes} bytes; the limit is ${STARTS_BYTES_MAX}`);
+  if (bytes > STARTS_BYTES_MAX)
+    throw malformed(`the start keys total ${bytes} bytes; the limit is ${STARTS_BYTES_MAX}`);
   return bytes;
 }
 

@@ -4,8 +4,8 @@ import { Builder } from 'flatbuffers';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
 import { SnapshotWant as AckTable } from './generated/peer/snapshot-want.js';
-import { PEER_FRAME } from './peer-frames.js';
 import { finishPeerFrame } from './peer-frame-builder.js';
+import { PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
 const TEXT_BYTES_MAX = 1024;
@@ -76,7 +76,8 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
     chunks: table.u32(6),
     bytes: table.u64(7),
   };
-  const isValid = offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
+  const isValid =
+    offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
   if (!isValid) throw malformed('invalid snapshot offer');
   return offer;
 }
@@ -96,7 +97,12 @@ export function encodeSnapshotAck({ group, transfer, nextChunk, rejection }: Sna
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const table = new TableReader(head);
-  return { transfer: table.u64(0), nextChunk: table.u32(1), rejection: table.string(2, TEXT_BYTES_MAX), group: table.u32(3) };
+  return {
+    transfer: table.u64(0),
+    nextChunk: table.u32(1),
+    rejection: table.string(2, TEXT_BYTES_MAX),
+    group: table.u32(3),
+  };
 }
 
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */

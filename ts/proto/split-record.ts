@@ -40,7 +40,11 @@ export function encodeSplit({ group, key, conf }: Split): Uint8Array {
 export function decodeSplit(payload: Uint8Array): Split {
   if (payload.length < HEADER_BYTES) throw malformed('truncated split entry');
   const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
-  const [group, keyBytes, confBytes] = [4, 8, 12].map((offset) => view.getUint32(offset, true)) as [number, number, number];
+  const [group, keyBytes, confBytes] = [4, 8, 12].map((offset) => view.getUint32(offset, true)) as [
+    number,
+    number,
+    number,
+  ];
   const keyEnd = HEADER_BYTES + keyBytes;
   const isValid = view.getUint32(0, true) === VERSION && group !== 0 && payload.length === keyEnd + confBytes;
   if (!isValid) throw malformed('the split entry has an invalid version, group id or length');

@@ -1,6 +1,6 @@
 // Types and validators for automatic shard splits: the limits that trigger them, and how they are reported.
 import { UINT32_MAX } from '../base/limits.js';
-import { type Validator, hasFields, isNonNegativeInteger } from './json-validators.js';
+import { hasFields, isNonNegativeInteger, type Validator } from './json-validators.js';
 
 /** The limits above which a shard splits automatically. */
 export interface SplitLimits {
@@ -47,7 +47,8 @@ export interface BlockedSplit extends ExceededLimit {
 export const SPLIT_CAUSES: readonly ShardOrigin['by'][] = ['hand', 'size', 'load'];
 
 /** Validates the numeric value of a size or load limit. */
-export const isSplitLimit: Validator = (value) => isNonNegativeInteger(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
+export const isSplitLimit: Validator = (value) =>
+  isNonNegativeInteger(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
 const isOptionalLimit: Validator = (value) => value === undefined || value === null || isSplitLimit(value);
 export const isSplitLimitOverrides = hasFields({ size: isOptionalLimit, load: isOptionalLimit });
 export const isOrigin = hasFields({

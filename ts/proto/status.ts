@@ -2,7 +2,7 @@
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
-import type { ShardOrigin, SplitLimits, BlockedSplit } from './splitting.js';
+import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 import type { Vitals } from './vitals.js';
 

@@ -1,7 +1,7 @@
 // Encodes requests for system keys, whose keys and values are strings. The meta group holds system keys after the first
 // split. Only the `users` key also exists before it.
 import { Builder } from 'flatbuffers';
-import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
 import { ScanRequest } from './generated/command/scan-request.js';
@@ -42,7 +42,10 @@ interface RawCommand {
 export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAbsentKey = ''): Uint8Array {
   const rawCommands = commands.map(toRawCommand);
   if (requiredAbsentKey === '') return encodeBatch(rawCommands, 0);
-  return encodeBatch([{ kind: KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands], rawCommands.length + 1);
+  return encodeBatch(
+    [{ kind: KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
+    rawCommands.length + 1,
+  );
 }
 
 /** Encodes a frame that requests one page of the system keys in [first, end). */
@@ -87,7 +90,10 @@ function toRawCommand(command: SystemCommand): RawCommand {
  */
 function encodeBatch(rawCommands: readonly RawCommand[], subCommandCount: number): Uint8Array {
   const builder = new Builder(1024);
-  const data = CommandBatch.createDataVector(builder, Buffer.from(rawCommands.map(({ key, value }) => key + value).join('')));
+  const data = CommandBatch.createDataVector(
+    builder,
+    Buffer.from(rawCommands.map(({ key, value }) => key + value).join('')),
+  );
   CommandBatch.startCommandsVector(builder, rawCommands.length + (subCommandCount > 0 ? 1 : 0));
   for (const { kind, key, value, number } of rawCommands.toReversed()) {
     const lengths = [Buffer.byteLength(key), Buffer.byteLength(value)] as const;

@@ -110,9 +110,11 @@ export class TableReader {
     const position = this.#fieldOffset(slot, 4);
     if (position === 0) return EMPTY_SPAN;
     const vectorOffset = position + u32At(this.bytes, position);
-    if (vectorOffset <= position || vectorOffset > this.bytes.length - 4) throw malformed('the vector offset is out of bounds');
+    if (vectorOffset <= position || vectorOffset > this.bytes.length - 4)
+      throw malformed('the vector offset is out of bounds');
     const count = u32At(this.bytes, vectorOffset);
-    if (count * size > this.bytes.length - vectorOffset - 4) throw malformed('a vector extends past the end of the frame');
+    if (count * size > this.bytes.length - vectorOffset - 4)
+      throw malformed('a vector extends past the end of the frame');
     return { start: vectorOffset + 4, count };
   }
 

@@ -151,14 +151,17 @@ export function decodeUsersRequest(body: Uint8Array): UsersRequest {
 /** @throws ERAFT_BAD_REQUEST */
 export function validateUserName(name: unknown): string {
   if (typeof name === 'string' && /^(?!eraft_.{43})[a-z\d][\w.@-]{0,63}$/i.test(name)) return name;
-  return throwBadRequest('a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token');
+  return throwBadRequest(
+    'a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token',
+  );
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function validateRights(input: unknown): Partial<Rights> {
   const rights = requireObject(input, 'the rights');
   for (const [name, value] of Object.entries(rights)) {
-    if (!Object.hasOwn(NO_RIGHTS, name)) throwBadRequest(`unknown permission; the valid ones are ${Object.keys(NO_RIGHTS).join(', ')}`);
+    if (!Object.hasOwn(NO_RIGHTS, name))
+      throwBadRequest(`unknown permission; the valid ones are ${Object.keys(NO_RIGHTS).join(', ')}`);
     if (name === 'limits') validateLimits(value);
     else if (name === 'read' || name === 'write') validatePrefixes(value, name);
     else if (typeof value !== 'boolean') throwBadRequest(`${name} must be true or false`);
@@ -168,13 +171,15 @@ export function validateRights(input: unknown): Partial<Rights> {
 
 function validateLimits(input: unknown): void {
   for (const [name, value] of Object.entries(requireObject(input, 'limits'))) {
-    if (!LIMIT_NAMES.includes(name)) throwBadRequest(`unknown user limit; the valid ones are ${LIMIT_NAMES.join(', ')}`);
+    if (!LIMIT_NAMES.includes(name))
+      throwBadRequest(`unknown user limit; the valid ones are ${LIMIT_NAMES.join(', ')}`);
     optionalInteger(value, 1, Number.MAX_SAFE_INTEGER, name);
   }
 }
 
 function validatePrefixes(list: unknown, name: string): void {
-  const isValidPrefix = (prefix: unknown): boolean => isJsonBytes(prefix) && prefixToBytes(prefix).length <= PREFIX_BYTES_MAX;
+  const isValidPrefix = (prefix: unknown): boolean =>
+    isJsonBytes(prefix) && prefixToBytes(prefix).length <= PREFIX_BYTES_MAX;
   if (Array.isArray(list) && list.length <= PREFIXES_MAX && list.every(isValidPrefix)) return;
   throwBadRequest(
     `${name} must be a list of at most ${PREFIXES_MAX} prefixes, each a string or { base64 } of at most ${PREFIX_BYTES_MAX} bytes`,
@@ -190,7 +195,8 @@ function isJsonBytes(value: unknown): value is JsonBytes {
 }
 
 function requireObject(value: unknown, label: string): Readonly<Record<string, unknown>> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throwBadRequest(`${label} must be an object`);
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    throwBadRequest(`${label} must be an object`);
   return value as Record<string, unknown>;
 }
 

@@ -55,7 +55,10 @@ export class CandidateState {
   onLeaderDisconnected(): VoteRequest | null {
     const { electionTicks, heartbeatTicks } = this.#config;
     const healthRank = HEALTH.indexOf(this.health);
-    this.#electionElapsed = Math.max(this.#electionElapsed, this.#randomizedTimeout + healthRank * (electionTicks - heartbeatTicks));
+    this.#electionElapsed = Math.max(
+      this.#electionElapsed,
+      this.#randomizedTimeout + healthRank * (electionTicks - heartbeatTicks),
+    );
     const request = this.#ignoredPreVote;
     this.#ignoredPreVote = null;
     return request !== null && this.#log.isUpToDate(request.index, request.logTerm) ? request : null;

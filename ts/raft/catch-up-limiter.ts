@@ -1,7 +1,7 @@
 import type { RaftConfig } from './config.js';
-import type { ProgressTracker } from './progress-tracker.js';
 import type { ReplicaId } from './messages.js';
 import type { Progress } from './progress.js';
+import type { ProgressTracker } from './progress-tracker.js';
 import type { RaftLog } from './raft-log.js';
 
 /** The lag, in full-size appends, up to which a follower counts as caught up. */
@@ -88,7 +88,9 @@ export class CatchUpLimiter {
     if (index >= this.#log.commit) return false;
     const { appendBytesMax } = this.#config;
     const lagMaxPerGroup = (CAUGHT_UP_LAG_APPENDS * appendBytesMax) / this.#laggingGroupCount(follower);
-    return this.#log.bytesBetween(index, this.#log.commit) > Math.max(lagMaxPerGroup, catchUpAppendBytes(appendBytesMax));
+    return (
+      this.#log.bytesBetween(index, this.#log.commit) > Math.max(lagMaxPerGroup, catchUpAppendBytes(appendBytesMax))
+    );
   }
 
   /**

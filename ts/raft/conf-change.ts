@@ -1,8 +1,8 @@
-import type { Configuration, Members } from './configuration.js';
-import type { ProgressTracker } from './progress-tracker.js';
-import type { ReplicaId } from './messages.js';
 import type { CatchUpLimiter } from './catch-up-limiter.js';
+import type { Configuration, Members } from './configuration.js';
+import type { ReplicaId } from './messages.js';
 import type { Progress } from './progress.js';
+import type { ProgressTracker } from './progress-tracker.js';
 import { Majority } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
 

@@ -72,9 +72,20 @@ export interface InitialState {
 export function validateRaftConfig(config: RaftConfig): void {
   invariant(Number.isSafeInteger(config.id) && config.id > 0, 'id must be a positive integer', config.id);
   invariant(config.heartbeatTicks >= 1, 'heartbeatTicks >= 1', config.heartbeatTicks);
-  invariant(config.electionTicks > config.heartbeatTicks, 'electionTicks > heartbeatTicks', config.electionTicks, config.heartbeatTicks);
-  invariant(config.inflightMessagesMax >= 1 && config.inflightBytesMax >= 1, 'inflightMessagesMax >= 1 and inflightBytesMax >= 1');
-  invariant(config.appendBytesMax >= 1 && config.uncommittedBytesMax >= 1, 'appendBytesMax >= 1 and uncommittedBytesMax >= 1');
+  invariant(
+    config.electionTicks > config.heartbeatTicks,
+    'electionTicks > heartbeatTicks',
+    config.electionTicks,
+    config.heartbeatTicks,
+  );
+  invariant(
+    config.inflightMessagesMax >= 1 && config.inflightBytesMax >= 1,
+    'inflightMessagesMax >= 1 and inflightBytesMax >= 1',
+  );
+  invariant(
+    config.appendBytesMax >= 1 && config.uncommittedBytesMax >= 1,
+    'appendBytesMax >= 1 and uncommittedBytesMax >= 1',
+  );
   invariant(config.catchUpBytesPerTick >= 1, 'catchUpBytesPerTick >= 1', config.catchUpBytesPerTick);
   invariant(config.catchUpBytesMax >= 0 && config.noopEntryBytes >= 1, 'catchUpBytesMax >= 0 and noopEntryBytes >= 1');
 }

@@ -38,7 +38,11 @@ export class Configuration implements ConfState {
       'member ids must be positive integers',
     );
     invariant(new Set(voters).size === voters.length, 'voter ids must be unique: count', voters.length);
-    invariant(new Set(members).size === members.length, 'learner ids must be unique and differ from voter ids: member count', members.length);
+    invariant(
+      new Set(members).size === members.length,
+      'learner ids must be unique and differ from voter ids: member count',
+      members.length,
+    );
   }
 
   get isJoint(): boolean {

@@ -21,7 +21,12 @@ export class EntrySizes {
 
   /** Appends the size of the next entry. */
   push(bytes: number): void {
-    invariant(Number.isSafeInteger(bytes) && bytes > 0, 'an entry size must be a positive integer: index, bytes', this.#last + 1, bytes);
+    invariant(
+      Number.isSafeInteger(bytes) && bytes > 0,
+      'an entry size must be a positive integer: index, bytes',
+      this.#last + 1,
+      bytes,
+    );
     const total = this.#totalAt(this.#last) + bytes;
     if (this.#last - this.#compacted + 2 > this.#totals.length) this.#resize(this.#totals.length * 2);
     this.#last += 1;
@@ -80,7 +85,13 @@ export class EntrySizes {
   }
 
   #totalAt(index: number): number {
-    invariant(index >= this.#compacted && index <= this.#last, 'the index must be in the log: index, compacted, last', index, this.#compacted, this.#last);
+    invariant(
+      index >= this.#compacted && index <= this.#last,
+      'the index must be in the log: index, compacted, last',
+      index,
+      this.#compacted,
+      this.#last,
+    );
     return this.#totals[index % this.#totals.length] as number;
   }
 

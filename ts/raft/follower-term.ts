@@ -170,7 +170,13 @@ export class FollowerTermState {
   }
 
   #recordLeader(m: LeaderMessage): void {
-    invariant(this.#leader === 0 || this.#leader === m.from, 'at most one leader per term: known leader, sender, term', this.#leader, m.from, m.term);
+    invariant(
+      this.#leader === 0 || this.#leader === m.from,
+      'at most one leader per term: known leader, sender, term',
+      this.#leader,
+      m.from,
+      m.term,
+    );
     this.#leader = m.from;
     if (m.session <= this.#session) return;
     this.#session = m.session;
@@ -183,7 +189,12 @@ export class FollowerTermState {
    */
   #reject(m: Append, health: Health): AppendReply {
     const hintIndex = this.#log.findConflictByTerm(m.index, m.logTerm);
-    invariant(hintIndex >= this.#log.commit, 'committed entries must match the leader: hint index, commit', hintIndex, this.#log.commit);
+    invariant(
+      hintIndex >= this.#log.commit,
+      'committed entries must match the leader: hint index, commit',
+      hintIndex,
+      this.#log.commit,
+    );
     return {
       type: 'appendReply',
       from: this.#id,

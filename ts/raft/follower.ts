@@ -1,5 +1,4 @@
 import { FollowerTermState } from './follower-term.js';
-import { SnapshotInstall } from './snapshot-install.js';
 import type {
   AppendReply,
   ConfState,
@@ -9,9 +8,10 @@ import type {
   ReplicaId,
   TimeoutNow,
 } from './messages.js';
-import { validateLeaderMessage } from './validate.js';
 import type { RaftLog } from './raft-log.js';
 import type { SnapshotPosition } from './ready.js';
+import { SnapshotInstall } from './snapshot-install.js';
+import { validateLeaderMessage } from './validate.js';
 
 /**
  * The follower side of a replica, across terms. Handles appends, heartbeats and snapshots, and produces the replies.
@@ -53,8 +53,11 @@ export class FollowerState {
   validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string {
     const { leader, matchIndex } = this.#termState;
     const inThisTerm = m.term === currentTerm;
-    if (inThisTerm && leader !== 0 && leader !== m.from) return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
-    return m.type === 'timeoutNow' ? '' : validateLeaderMessage(m, this.#log, inThisTerm ? matchIndex : this.#log.commit);
+    if (inThisTerm && leader !== 0 && leader !== m.from)
+      return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
+    return m.type === 'timeoutNow'
+      ? ''
+      : validateLeaderMessage(m, this.#log, inThisTerm ? matchIndex : this.#log.commit);
   }
 
   /** Called when the connection to `id` breaks. */

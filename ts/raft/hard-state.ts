@@ -57,7 +57,12 @@ export class HardStateTracker {
   }
 
   enterTerm(term: number, vote: ReplicaId): void {
-    invariant(term > this.#term && Number.isSafeInteger(term), 'the term must increase: new, current', term, this.#term);
+    invariant(
+      term > this.#term && Number.isSafeInteger(term),
+      'the term must increase: new, current',
+      term,
+      this.#term,
+    );
     this.#term = term;
     this.#vote = vote;
     this.#durable = false;
@@ -65,7 +70,13 @@ export class HardStateTracker {
 
   voteFor(candidate: ReplicaId): void {
     if (this.#vote === candidate) return;
-    invariant(this.#vote === 0, 'at most one vote per term: current vote, candidate, term', this.#vote, candidate, this.#term);
+    invariant(
+      this.#vote === 0,
+      'at most one vote per term: current vote, candidate, term',
+      this.#vote,
+      candidate,
+      this.#term,
+    );
     this.#vote = candidate;
     this.#durable = false;
   }

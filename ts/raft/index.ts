@@ -3,7 +3,7 @@
 // Inputs are method calls on RaftNode, such as step(), tick(), propose(), readIndex() and onDurable(). The output is
 // one Ready per turn, and the same inputs in the same order always produce the same Ready. The core has no clock,
 // randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from other
-// directories; logic that needs a timer belongs in ts/host.
+// directories; logic that needs a timer belongs in ts/multiraft.
 //
 // - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
 // - ready.ts, ready-builder.ts, outbox.ts: the output, and how it is collected.
@@ -18,10 +18,10 @@
 // - configuration.ts, configuration-history.ts, conf-change.ts: membership and joint consensus.
 // - validate.ts: detection of messages that violate the protocol.
 
+export type { ConfChangeRejection } from './conf-change.js';
 export type { InitialState, RaftConfig } from './config.js';
 export { Configuration, type Members } from './configuration.js';
 export { InvariantError } from './invariant.js';
-export type { ConfChangeRejection } from './conf-change.js';
 export type {
   Append,
   AppendReply,

@@ -33,7 +33,12 @@ export class Inflights {
 
   /** Records a sent append whose last entry has index `last`. */
   add(last: number, bytes: number): void {
-    invariant(!this.full, 'the in-flight window must not be full when sending: messages, bytes', this.#count, this.#bytes);
+    invariant(
+      !this.full,
+      'the in-flight window must not be full when sending: messages, bytes',
+      this.#count,
+      this.#bytes,
+    );
     if (this.#count === this.#lastIndexes.length) this.#grow();
     const slot = (this.#head + this.#count) % this.#lastIndexes.length;
     this.#lastIndexes[slot] = last;

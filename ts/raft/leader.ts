@@ -1,12 +1,12 @@
+import { CatchUpLimiter } from './catch-up-limiter.js';
+import { CheckQuorumTimer } from './check-quorum.js';
+import { beginConfChange, type ConfChangeRejection, endConfChange, isCaughtUp, isRemoved } from './conf-change.js';
 import type { RaftConfig } from './config.js';
 import type { Configuration, Members } from './configuration.js';
-import { ProgressTracker } from './progress-tracker.js';
 import { invariant } from './invariant.js';
-import { beginConfChange, type ConfChangeRejection, endConfChange, isRemoved, isCaughtUp } from './conf-change.js';
 import type { AppendReply, Health, HeartbeatReply, Message, ReplicaId } from './messages.js';
-import { CatchUpLimiter } from './catch-up-limiter.js';
 import type { Progress, ProgressStatus } from './progress.js';
-import { CheckQuorumTimer } from './check-quorum.js';
+import { ProgressTracker } from './progress-tracker.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
 import type { ProposeResult, SnapshotPosition } from './ready.js';
@@ -41,7 +41,12 @@ export class LeaderState {
 
   /** The log must not yet contain an entry of `term`. */
   constructor(config: RaftConfig, log: RaftLog, reads: ReadIndexQueue, term: number, compactionLimit: number) {
-    invariant(log.lastTerm < term, 'a new leader must have no entries of its term: last term, term', log.lastTerm, term);
+    invariant(
+      log.lastTerm < term,
+      'a new leader must have no entries of its term: last term, term',
+      log.lastTerm,
+      term,
+    );
     // SAFETY: after a restart, the oldest known configuration may be ahead of the recovered commit index. Its entry is
     // committed, so every leader has it (Raft paper, §5.4.3). The commit index must advance to it now: snapshots from
     // before that entry are never sent, and the leader may need to send a snapshot to reach a quorum.
@@ -123,7 +128,12 @@ export class LeaderState {
    * @param minHealth - The worst health that the transferee may have.
    * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
    */
-  transferLeadership(minHealth: Health, leaderHealth: Health, ignoreBackoff = false, requiredId: ReplicaId = 0): boolean {
+  transferLeadership(
+    minHealth: Health,
+    leaderHealth: Health,
+    ignoreBackoff = false,
+    requiredId: ReplicaId = 0,
+  ): boolean {
     if (this.#transfer.transferee !== 0) return true;
     const to = this.chooseTransferee(minHealth, ignoreBackoff, requiredId);
     if (to === 0) return false;
@@ -168,7 +178,13 @@ export class LeaderState {
   /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
   beginConfChange(target: Members): Configuration | ConfChangeRejection {
     const { hasCommittedInTerm } = this;
-    const context = { id: this.#config.id, log: this.#log, followers: this.#followers, catchUpLimiter: this.#catchUpLimiter, hasCommittedInTerm };
+    const context = {
+      id: this.#config.id,
+      log: this.#log,
+      followers: this.#followers,
+      catchUpLimiter: this.#catchUpLimiter,
+      hasCommittedInTerm,
+    };
     return beginConfChange(context, target);
   }
 
@@ -212,7 +228,8 @@ export class LeaderState {
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
     if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores it.
-    if (round > this.#reads.round) return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
+    if (round > this.#reads.round)
+      return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
     return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : '';
   }
 
@@ -254,7 +271,12 @@ export class LeaderState {
   offerSnapshot(id: ReplicaId, snapshot: SnapshotPosition): boolean {
     const follower = this.#followers.get(id);
     if (follower?.state !== 'snapshot' || snapshot.index < this.#log.compacted) return false;
-    invariant(snapshot.index <= this.#log.commit, 'a snapshot must contain only committed entries: index, commit', snapshot.index, this.#log.commit);
+    invariant(
+      snapshot.index <= this.#log.commit,
+      'a snapshot must contain only committed entries: index, commit',
+      snapshot.index,
+      this.#log.commit,
+    );
     follower.offerSnapshot(snapshot);
     this.#mayHaveMessages = true;
     return true;
@@ -344,7 +366,8 @@ export class LeaderState {
     if (follower.state === 'snapshot') {
       if (follower.match >= this.#log.compacted) follower.becomeProbe();
       // The log was compacted past the installed snapshot, so the follower needs a newer one.
-      else if (follower.match >= (follower.offeredSnapshot?.index ?? Number.POSITIVE_INFINITY)) follower.becomeSnapshot();
+      else if (follower.match >= (follower.offeredSnapshot?.index ?? Number.POSITIVE_INFINITY))
+        follower.becomeSnapshot();
     }
     if (advanced) this.#maybeCommit();
   }

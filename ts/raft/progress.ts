@@ -274,7 +274,16 @@ export class Progress {
     const { id, match, next, reachable: active, inflights } = this;
     const offeredSnapshot = this.#offeredSnapshot?.index ?? 0;
     const inflight = { inflightMessages: inflights.count, inflightBytes: inflights.bytes };
-    return { id, state: this.#state, match, next, active, beyondRetention, snapshotIndex: offeredSnapshot, ...inflight };
+    return {
+      id,
+      state: this.#state,
+      match,
+      next,
+      active,
+      beyondRetention,
+      snapshotIndex: offeredSnapshot,
+      ...inflight,
+    };
   }
 
   get offeredSnapshot(): SnapshotPosition | null {

@@ -1,6 +1,6 @@
-import { EntrySizes } from './entry-sizes.js';
 import type { InitialState } from './config.js';
 import { ConfigurationHistory } from './configuration-history.js';
+import { EntrySizes } from './entry-sizes.js';
 import { invariant } from './invariant.js';
 import type { ConfState, Entry } from './messages.js';
 import { TermRuns } from './term-runs.js';
@@ -42,7 +42,12 @@ export class RaftLog {
     for (let i = 0; i < sizes.length; i++) {
       while ((termRuns[run + 1]?.[0] ?? Number.POSITIVE_INFINITY) <= this.#last + 1) run += 1;
       const [first, term] = termRuns[run] ?? [Number.POSITIVE_INFINITY, 0];
-      invariant(first <= this.#last + 1, 'every entry must belong to a term run: index, first index of the run', this.#last + 1, first);
+      invariant(
+        first <= this.#last + 1,
+        'every entry must belong to a term run: index, first index of the run',
+        this.#last + 1,
+        first,
+      );
       this.#push(term, sizes[i] as number);
     }
     this.#emitted = this.#last;
@@ -56,7 +61,12 @@ export class RaftLog {
       this.#commit,
       this.#last,
     );
-    invariant(this.lastTerm <= hardState.term, 'the last entry must not have a term above the current one: last term, term', this.lastTerm, hardState.term);
+    invariant(
+      this.lastTerm <= hardState.term,
+      'the last entry must not have a term above the current one: last term, term',
+      this.lastTerm,
+      hardState.term,
+    );
   }
 
   get compacted(): number {
@@ -241,12 +251,7 @@ export class RaftLog {
    * all its indexes move to `index`.
    */
   restore(index: number, term: number, conf: ConfState): void {
-    invariant(
-      index > this.#commit,
-      'a snapshot must be ahead of the commit index: index, commit',
-      index,
-      this.#commit,
-    );
+    invariant(index > this.#commit, 'a snapshot must be ahead of the commit index: index, commit', index, this.#commit);
     invariant(
       !this.matchesTerm(index, term),
       'a snapshot must not replace a log that contains its last entry: index, term',

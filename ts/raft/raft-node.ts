@@ -1,19 +1,19 @@
-import { HardStateTracker } from './hard-state.js';
 import { CandidateState } from './candidate.js';
-import { validateRaftConfig, type InitialState, type RaftConfig } from './config.js';
-import { replyToStaleTerm, leaderImpliedBy, hasProspectiveTerm, voteReply } from './election.js';
-import { FollowerState } from './follower.js';
-import { ReadyBuilder } from './ready-builder.js';
-import { invariant, unreachable } from './invariant.js';
-import type { Configuration, Members } from './configuration.js';
 import type { ConfChangeRejection } from './conf-change.js';
-import type { ProgressStatus } from './progress.js';
+import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
+import type { Configuration, Members } from './configuration.js';
+import { hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './election.js';
+import { FollowerState } from './follower.js';
+import { HardStateTracker } from './hard-state.js';
+import { invariant, unreachable } from './invariant.js';
 import { EMPTY, LeaderState } from './leader.js';
 import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
 import { Outbox } from './outbox.js';
+import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
 import { ReadIndexQueue } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
+import { ReadyBuilder } from './ready-builder.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`.
@@ -158,7 +158,8 @@ export class RaftNode {
       case 'heartbeat':
       case 'snapshot':
       case 'timeoutNow':
-        if (m.term === this.#lastLeaderTerm) return `the sender claims to lead term ${m.term}, but this replica was the leader of that term`;
+        if (m.term === this.#lastLeaderTerm)
+          return `the sender claims to lead term ${m.term}, but this replica was the leader of that term`;
         return this.#followerState.validateMessage(m, this.term);
       case 'appendReply':
       case 'heartbeatReply':
@@ -482,7 +483,8 @@ export class RaftNode {
         break;
       case 'timeoutNow':
         // A leadership transfer skips the pre-vote: the leader has verified that this log is up to date.
-        if (m.from === this.#leader && this.#candidateState.canCampaign && !this.installing) this.#becomeCandidate(true);
+        if (m.from === this.#leader && this.#candidateState.canCampaign && !this.installing)
+          this.#becomeCandidate(true);
         break;
       case 'appendReply':
       case 'heartbeatReply':
@@ -494,7 +496,13 @@ export class RaftNode {
   }
 
   #onLeaderMessage(m: LeaderMessage): void {
-    invariant(this.#role !== 'leader', 'at most one leader per term: term, this replica, sender', this.term, this.id, m.from);
+    invariant(
+      this.#role !== 'leader',
+      'at most one leader per term: term, this replica, sender',
+      this.term,
+      this.id,
+      m.from,
+    );
     if (this.#role === 'follower') this.#candidateState.resetElapsed();
     else this.#becomeFollower(this.term, m.from);
     this.#leader = m.from;
@@ -524,7 +532,11 @@ export class RaftNode {
   }
 
   #becomeLeader(): void {
-    invariant(this.#role === 'candidate' && this.#hardState.durable, 'only a candidate with a durable term may become leader: term', this.term);
+    invariant(
+      this.#role === 'candidate' && this.#hardState.durable,
+      'only a candidate with a durable term may become leader: term',
+      this.term,
+    );
     this.#setRole('leader', this.id);
     const { term, compactionLimit } = this;
     this.#lastLeaderTerm = term;

@@ -1,7 +1,7 @@
-import type { HardStateTracker } from './hard-state.js';
 import type { FollowerState } from './follower.js';
+import type { HardStateTracker } from './hard-state.js';
 import { invariant } from './invariant.js';
-import { type LeaderState, EMPTY } from './leader.js';
+import { EMPTY, type LeaderState } from './leader.js';
 import type { Entry, Health } from './messages.js';
 import type { Outbox } from './outbox.js';
 import type { RaftLog } from './raft-log.js';
@@ -81,7 +81,11 @@ export class ReadyBuilder {
   #queueMessages(leaderState: LeaderState | null, health: Health): void {
     const { hardStateTracker, followerState, outbox } = this.#deps;
     if (leaderState !== null) {
-      invariant(hardStateTracker.durable, 'a leader must not send before its term is durable: term', hardStateTracker.term);
+      invariant(
+        hardStateTracker.durable,
+        'a leader must not send before its term is durable: term',
+        hardStateTracker.term,
+      );
       leaderState.sendMessages((m) => outbox.sendNow(m));
       return;
     }

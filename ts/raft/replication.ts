@@ -1,5 +1,5 @@
-import type { Append, Heartbeat, Message, ReplicaId, SnapshotMessage } from './messages.js';
 import type { CatchUpLimiter } from './catch-up-limiter.js';
+import type { Append, Heartbeat, Message, ReplicaId, SnapshotMessage } from './messages.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
@@ -53,7 +53,20 @@ export class ReplicationSender {
     this.#catchUpLimiter.onSent(follower, index, bytes);
     follower.onAppendSent(last, bytes);
     const { from, to, term, session, commit, round } = this.#buildHeartbeat(follower, compactionLimit);
-    return { type: 'append', from, to, term, session, commit, compactionLimit, round, index, logTerm, entries: [], last };
+    return {
+      type: 'append',
+      from,
+      to,
+      term,
+      session,
+      commit,
+      compactionLimit,
+      round,
+      index,
+      logTerm,
+      entries: [],
+      last,
+    };
   }
 
   #buildSnapshot(follower: Progress, compactionLimit: number, snapshot: SnapshotPosition): SnapshotMessage {

@@ -45,7 +45,12 @@ export class SnapshotInstall {
   finish(index: number): SnapshotPosition {
     const snapshot = this.#snapshot;
     invariant(snapshot !== null && this.#emitted, 'a finished installation must have been requested: index', index);
-    invariant(snapshot.index === index, 'the finished snapshot must be the requested one: finished, requested', index, snapshot.index);
+    invariant(
+      snapshot.index === index,
+      'the finished snapshot must be the requested one: finished, requested',
+      index,
+      snapshot.index,
+    );
     this.#snapshot = null;
     return snapshot;
   }

@@ -1,5 +1,5 @@
-import type { ProgressTracker } from './progress-tracker.js';
 import type { Progress } from './progress.js';
+import type { ProgressTracker } from './progress-tracker.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
 

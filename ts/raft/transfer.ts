@@ -100,7 +100,8 @@ export class LeadershipTransfer {
   }
 
   #isBetter(a: Progress, b: Progress): boolean {
-    if (a.id === this.#lastFailedTransferee || b.id === this.#lastFailedTransferee) return b.id === this.#lastFailedTransferee;
+    if (a.id === this.#lastFailedTransferee || b.id === this.#lastFailedTransferee)
+      return b.id === this.#lastFailedTransferee;
     const healthAdvantage = HEALTH.indexOf(b.health) - HEALTH.indexOf(a.health);
     return healthAdvantage === 0 ? a.match > b.match : healthAdvantage > 0;
   }

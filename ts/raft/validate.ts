@@ -9,7 +9,7 @@ const INDEX_MAX = 2 ** 50;
 // Why:     every condition that the handlers assert about a message is checked first, against the same log, and the
 //          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
 // Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term
-//          (ts/host/log/inbound.ts).
+//          (ts/multiraft/log/inbound.ts).
 // Tested:  test/raft/validate.test.ts, with arbitrary messages in arbitrary states; random.test.ts, where no valid
 //          message may be rejected.
 //
@@ -24,7 +24,8 @@ const INDEX_MAX = 2 ** 50;
 export function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex: number): string {
   if (m.type === 'heartbeat') return '';
   if (m.index > INDEX_MAX) return `entry index ${m.index} exceeds the limit of 2^50`;
-  if (m.logTerm > m.term) return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
+  if (m.logTerm > m.term)
+    return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
   // Up to `matchIndex`, both logs must be identical. After the commit index, no entry may have a lower term than the
   // last committed entry.
   const localTerm = m.index <= matchIndex && log.hasTermAt(m.index) ? log.termAt(m.index) : m.logTerm;

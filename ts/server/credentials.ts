@@ -1,4 +1,4 @@
-import type { Credentials } from '../kv/access/access-control.js';
+import type { Credentials } from '../kv/auth/access-control.js';
 
 /**
  * Parses a `Basic` (RFC 7617) or `Bearer` (RFC 6750) Authorization header. Falls back to the client certificate if the

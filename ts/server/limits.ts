@@ -89,13 +89,22 @@ export function validateServerLimits(limits: ServerLimits): void {
     assertSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a positive integer, not ${value}`);
   }
   const frameBytesMax = LIMITS.clientFrameBytesMax;
-  assertSetting(limits.bytesInFlightMax >= frameBytesMax, `bytesInFlightMax must be at least ${frameBytesMax}, the maximum frame size`);
-  assertSetting(limits.bytesInFlightTotalMax >= frameBytesMax, `bytesInFlightTotalMax must be at least ${frameBytesMax}, the maximum frame size`);
+  assertSetting(
+    limits.bytesInFlightMax >= frameBytesMax,
+    `bytesInFlightMax must be at least ${frameBytesMax}, the maximum frame size`,
+  );
+  assertSetting(
+    limits.bytesInFlightTotalMax >= frameBytesMax,
+    `bytesInFlightTotalMax must be at least ${frameBytesMax}, the maximum frame size`,
+  );
   assertSetting(
     limits.socketsMax > limits.connectionsMax,
     'socketsMax must exceed connectionsMax, so that sockets remain for HTTP health checks',
   );
-  assertSetting(limits.pausedBytesMax >= frameBytesMax, `pausedBytesMax must be at least ${frameBytesMax}, the maximum frame size`);
+  assertSetting(
+    limits.pausedBytesMax >= frameBytesMax,
+    `pausedBytesMax must be at least ${frameBytesMax}, the maximum frame size`,
+  );
   assertSetting(
     limits.bufferedBytesMax >= limits.pauseBytes + frameBytesMax,
     `bufferedBytesMax must exceed pauseBytes by at least ${frameBytesMax}, the maximum frame size, so that a slow client is paused before it is disconnected`,

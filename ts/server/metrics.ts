@@ -6,11 +6,11 @@ import Registry from 'prom-client/lib/registry.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
-import type { RedisStats } from '../redis/server.js';
-import type { ConnectionStats } from './connection-hub.js';
 import type { HttpStats } from './http/api.js';
 import type { MetricsSnapshot, ServedNode } from './node-interface.js';
+import type { RedisStats } from './redis/server.js';
 import type { ResponseMemory } from './response-memory.js';
+import type { ConnectionStats } from './websocket/connection-hub.js';
 
 interface Sample {
   readonly value: number;
@@ -107,8 +107,14 @@ export class Metrics {
       'Earliest expiry time in the certificate chain of this node',
       ({ tls }) => Date.parse(tls?.expiresAt ?? '') / 1_000,
     );
-    this.#gauge('eraft_tls_reload_failed', '1 while the TLS files cannot be loaded', ({ tls }) => (tls?.problem ? 1 : 0));
-    this.#gauge('eraft_tls_plain_connections', 'Inbound connections that do not use TLS', ({ tls }) => tls?.plainConnections ?? 0);
+    this.#gauge('eraft_tls_reload_failed', '1 while the TLS files cannot be loaded', ({ tls }) =>
+      tls?.problem ? 1 : 0,
+    );
+    this.#gauge(
+      'eraft_tls_plain_connections',
+      'Inbound connections that do not use TLS',
+      ({ tls }) => tls?.plainConnections ?? 0,
+    );
   }
 
   #registerRaft(): void {
@@ -133,7 +139,11 @@ export class Metrics {
       'Shards for which this node has no known leader, if the store has several shards',
       (snapshot) => snapshot.shardsLeaderless,
     );
-    this.#counter('eraft_leader_changes_total', 'Leader changes in all shards on this node', (snapshot) => snapshot.leaderChanges);
+    this.#counter(
+      'eraft_leader_changes_total',
+      'Leader changes in all shards on this node',
+      (snapshot) => snapshot.leaderChanges,
+    );
     const perPeer = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
       this.#snapshot.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
     this.#add(
@@ -178,11 +188,23 @@ export class Metrics {
     this.#counter('eraft_applied_records_total', 'Log entries applied', (snapshot) => snapshot.appliedEntries);
     this.#counter('eraft_read_batches_total', 'Read batches', (snapshot) => snapshot.reads);
     this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (snapshot) => snapshot.readKeys);
-    this.#counter('eraft_read_rounds_total', 'ReadIndex rounds that confirmed linearizable reads', (snapshot) => snapshot.readRounds);
+    this.#counter(
+      'eraft_read_rounds_total',
+      'ReadIndex rounds that confirmed linearizable reads',
+      (snapshot) => snapshot.readRounds,
+    );
     this.#counter('eraft_scan_pages_total', 'Scan pages', (snapshot) => snapshot.scans);
     this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (snapshot) => snapshot.forwarded);
-    this.#counter('eraft_forwards_received_total', 'Frames that other nodes forwarded to this node', (snapshot) => snapshot.forwardsReceived);
-    this.#gauge('eraft_proposals_in_flight', 'Proposed batches awaiting a response', (snapshot) => snapshot.proposalsInFlight);
+    this.#counter(
+      'eraft_forwards_received_total',
+      'Frames that other nodes forwarded to this node',
+      (snapshot) => snapshot.forwardsReceived,
+    );
+    this.#gauge(
+      'eraft_proposals_in_flight',
+      'Proposed batches awaiting a response',
+      (snapshot) => snapshot.proposalsInFlight,
+    );
     this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (snapshot) => snapshot.readsWaiting);
     this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (snapshot) => snapshot.watchers);
     this.#gauge(
@@ -190,7 +212,11 @@ export class Metrics {
       'Frames waiting for a leader',
       (snapshot) => snapshot.framesWaitingForLeader,
     );
-    this.#gauge('eraft_forwards_pending', 'Forwarded frames awaiting a response', (snapshot) => snapshot.forwardsPending);
+    this.#gauge(
+      'eraft_forwards_pending',
+      'Forwarded frames awaiting a response',
+      (snapshot) => snapshot.forwardsPending,
+    );
     this.#histogram(
       'eraft_commit_duration_seconds',
       'Write latency from proposal to response',
@@ -206,13 +232,29 @@ export class Metrics {
     this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (snapshot) => snapshot.logBytes);
     this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (snapshot) => snapshot.storeBytes);
     this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (snapshot) => snapshot.snapshotBytes);
-    this.#gauge('eraft_snapshot_index', 'Last log index in the last snapshot, or 0', (snapshot) => snapshot.snapshotIndex);
+    this.#gauge(
+      'eraft_snapshot_index',
+      'Last log index in the last snapshot, or 0',
+      (snapshot) => snapshot.snapshotIndex,
+    );
     this.#gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', (snapshot) => snapshot.snapshotStreams);
-    this.#gauge('eraft_snapshot_installing', '1 while a snapshot is being installed', (snapshot) => snapshot.snapshotInstalling);
+    this.#gauge(
+      'eraft_snapshot_installing',
+      '1 while a snapshot is being installed',
+      (snapshot) => snapshot.snapshotInstalling,
+    );
     this.#counter('eraft_snapshots_made_total', 'Snapshots created', (snapshot) => snapshot.snapshotsMade);
-    this.#counter('eraft_snapshots_sent_total', 'Snapshots sent to and accepted by followers', (snapshot) => snapshot.snapshotsSent);
+    this.#counter(
+      'eraft_snapshots_sent_total',
+      'Snapshots sent to and accepted by followers',
+      (snapshot) => snapshot.snapshotsSent,
+    );
     this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (snapshot) => snapshot.snapshotsInstalled);
-    this.#counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', (snapshot) => snapshot.snapshotSentBytes);
+    this.#counter(
+      'eraft_snapshot_sent_bytes_total',
+      'Bytes of snapshots sent',
+      (snapshot) => snapshot.snapshotSentBytes,
+    );
     this.#counter(
       'eraft_snapshot_received_bytes_total',
       'Bytes of snapshots received',
@@ -224,9 +266,21 @@ export class Metrics {
       '1 while a corrupted log prevents this node from voting',
       (snapshot) => snapshot.logDamaged,
     );
-    this.#gauge('eraft_disk_size_bytes', 'Size of the file system that holds the data directory', (snapshot) => snapshot.disk?.bytes);
-    this.#gauge('eraft_disk_available_bytes', 'Free space on the file system that holds the data directory', (snapshot) => snapshot.disk?.freeBytes);
-    this.#gauge('eraft_disk_full', '1 while writes are rejected because the disk is full', (snapshot) => snapshot.diskFull);
+    this.#gauge(
+      'eraft_disk_size_bytes',
+      'Size of the file system that holds the data directory',
+      (snapshot) => snapshot.disk?.bytes,
+    );
+    this.#gauge(
+      'eraft_disk_available_bytes',
+      'Free space on the file system that holds the data directory',
+      (snapshot) => snapshot.disk?.freeBytes,
+    );
+    this.#gauge(
+      'eraft_disk_full',
+      '1 while writes are rejected because the disk is full',
+      (snapshot) => snapshot.diskFull,
+    );
     const syncPendingHelp = 'Time that the current WAL sync has been running, or 0 if none is in progress';
     this.#gauge('eraft_log_sync_pending_seconds', syncPendingHelp, (snapshot) => snapshot.syncPendingSeconds);
     this.#histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', (snapshot) =>
@@ -235,14 +289,14 @@ export class Metrics {
     const storageGauge = (name: string, help: string, read: (stats: StorageStats) => number): void =>
       this.#gauge(name, help, ({ storage }) => storage && read(storage));
     storageGauge('eraft_log_segments', 'WAL segment files', (stats) => stats.logSegments);
-    storageGauge(
-      'eraft_store_memtable_bytes',
-      'Memory used by RocksDB memtables',
-      (stats) => stats.storeMemtableBytes,
-    );
+    storageGauge('eraft_store_memtable_bytes', 'Memory used by RocksDB memtables', (stats) => stats.storeMemtableBytes);
     storageGauge('eraft_store_cache_bytes', 'Memory used by the RocksDB block cache', (stats) => stats.storeCacheBytes);
     storageGauge('eraft_store_keys_estimate', 'Estimated number of keys', (stats) => stats.storeKeysEstimate);
-    storageGauge('eraft_store_compaction_pending_bytes', 'Bytes awaiting RocksDB compaction', (stats) => stats.storeCompactionPendingBytes);
+    storageGauge(
+      'eraft_store_compaction_pending_bytes',
+      'Bytes awaiting RocksDB compaction',
+      (stats) => stats.storeCompactionPendingBytes,
+    );
     storageGauge('eraft_store_stalled', '1 during a RocksDB write stall', (stats) => (stats.storeStalled ? 1 : 0));
     storageGauge('eraft_store_views', 'Open read snapshots of scans', (stats) => stats.storeViews);
   }
@@ -250,7 +304,11 @@ export class Metrics {
   #registerRedis(redis: RedisStats): void {
     this.#gauge('eraft_redis_connections', 'Open Redis connections', () => redis.connections);
     this.#counter('eraft_redis_connections_opened_total', 'Redis connections opened', () => redis.opened);
-    this.#counter('eraft_redis_connections_dropped_total', 'Redis connections closed for exceeding a limit', () => redis.dropped);
+    this.#counter(
+      'eraft_redis_connections_dropped_total',
+      'Redis connections closed for exceeding a limit',
+      () => redis.dropped,
+    );
     this.#counter('eraft_redis_commands_total', 'Redis commands received', () => redis.commands);
     this.#counter('eraft_redis_errors_total', 'Redis commands answered with an error', () => redis.errors);
     this.#gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', () => redis.subscriptions);
@@ -263,7 +321,11 @@ export class Metrics {
     this.#counter('eraft_connections_opened_total', 'WebSocket connections opened', () => ws.opened);
     const closedSlowHelp = 'Connections closed because the client did not read its responses';
     this.#counter('eraft_connections_closed_slow_total', closedSlowHelp, () => ws.closedSlow);
-    this.#counter('eraft_connections_paused_total', 'Times that a connection was paused because the client read too slowly', () => ws.paused);
+    this.#counter(
+      'eraft_connections_paused_total',
+      'Times that a connection was paused because the client read too slowly',
+      () => ws.paused,
+    );
     this.#counter('eraft_client_frames_total', 'Frames received from clients', () => ws.frames);
     this.#gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', () => ws.framesInFlight);
     this.#gauge('eraft_client_in_flight_bytes', 'Bytes of client frames awaiting a response', () => ws.bytesInFlight);
@@ -289,7 +351,9 @@ export class Metrics {
   /** The `process_*` metrics use the standard names of the Prometheus client libraries. */
   #registerProcess(): void {
     const labels = { version: VERSION, nodejs_version: process.versions.node };
-    this.#add('eraft_build_info', 'Always 1; the labels give the versions of eraft and Node.js', 'gauge', () => [{ value: 1, labels }]);
+    this.#add('eraft_build_info', 'Always 1; the labels give the versions of eraft and Node.js', 'gauge', () => [
+      { value: 1, labels },
+    ]);
     this.#counter(
       'eraft_event_loop_busy_seconds_total',
       'Time in which the event loop was not idle',
@@ -300,7 +364,11 @@ export class Metrics {
       'Part of the busy time that the event loop spent busy polling (see pollMicros)',
       (snapshot) => snapshot.busyPollSeconds,
     );
-    this.#gauge('process_start_time_seconds', 'Start time of the process, in seconds since the Unix epoch', () => performance.timeOrigin / 1e3);
+    this.#gauge(
+      'process_start_time_seconds',
+      'Start time of the process, in seconds since the Unix epoch',
+      () => performance.timeOrigin / 1e3,
+    );
     this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());
     const cpu = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
     this.#counter('process_cpu_seconds_total', 'CPU time of the process', cpu);

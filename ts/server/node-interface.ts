@@ -1,7 +1,7 @@
 // The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
-import type { AccessControl } from '../kv/access/access-control.js';
+import type { AccessControl } from '../kv/auth/access-control.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';

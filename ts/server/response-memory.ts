@@ -57,7 +57,8 @@ export class ResponseMemory {
     if (unreadBytes === previousBytes) return;
     this.usedBytes += unreadBytes - previousBytes;
     if (unreadBytes === 0) this.#readers.delete(reader);
-    else if (state === undefined) this.#readers.set(reader, { bytes: unreadBytes, lastReadAt: this.#clock.now(), disconnect });
+    else if (state === undefined)
+      this.#readers.set(reader, { bytes: unreadBytes, lastReadAt: this.#clock.now(), disconnect });
     else {
       state.bytes = unreadBytes;
       if (unreadBytes < previousBytes) this.#markProgress(reader, state);

@@ -4,8 +4,8 @@
 // The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
 // HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
 //
-// It may import ts/redis, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js
-// and ws. After this file, read connection.ts (one WebSocket client), http/api.ts (routes) and fronts/backend.ts
+// It may import ts/server/redis, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js
+// and ws. After this file, read connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts
 // (backends).
 import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -14,29 +14,29 @@ import { type Logger, SILENT_LOGGER } from '../base/logger.js';
 import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
-import { SOCKET_PATH } from '../client/network/endpoints.js';
-import type { RedisAddresses, RedisServer } from '../redis/server.js';
+import { SOCKET_PATH } from '../client/transport/endpoints.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
-import { ConnectionHub } from './connection-hub.js';
+import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/backend.js';
+import { listenError } from './backends/errors.js';
+import { type BackendChoice, openBackend } from './backends/open-backend.js';
 import { clampToDescriptorLimit } from './file-descriptor-limit.js';
-import { listenError } from './fronts/errors.js';
-import type { HttpBackend, BackendHandlers, BackendOptions } from './fronts/backend.js';
-import { type BackendChoice, openBackend } from './fronts/open-backend.js';
-import type { RequestMemory } from './request-memory.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { keyValueWriter } from './http/writes.js';
-import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from './limits.js';
 import { Metrics } from './metrics.js';
 import type { ServedNode } from './node-interface.js';
+import type { RedisAddresses, RedisServer } from './redis/server.js';
+import type { RequestMemory } from './request-memory.js';
 import { TrendRecorder } from './trend-recorder.js';
+import { ConnectionHub } from './websocket/connection-hub.js';
 
-export type { BackendChoice } from './fronts/open-backend.js';
+export type { BackendChoice } from './backends/open-backend.js';
 export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
-/** Longer than clients take to move to a new leader (see ts/client/network/network-transport.ts). */
+/** Longer than clients take to move to a new leader (see ts/client/transport/network-transport.ts). */
 const CLIENT_MIGRATION_MS = 300;
 
 export interface ServerOptions {
@@ -192,7 +192,7 @@ async function openRedis(
   logger: Logger,
   tls?: TlsContext,
 ): Promise<RedisServer> {
-  const { RedisServer } = await import('../redis/server.js');
+  const { RedisServer } = await import('./redis/server.js');
   const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, 2);
   const redisServer = new RedisServer({
     ...addresses,
@@ -209,7 +209,12 @@ async function openRedis(
   return redisServer;
 }
 
-function backendOptions(host: string, port: number, limits: ServerLimits, requestMemory: RequestMemory): BackendOptions {
+function backendOptions(
+  host: string,
+  port: number,
+  limits: ServerLimits,
+  requestMemory: RequestMemory,
+): BackendOptions {
   const { bufferedBytesMax, pausedBytesMax, idleSeconds, httpIdleMs, httpRequestMs } = limits;
   const frameBytesMax = LIMITS.clientFrameBytesMax;
   return {

@@ -2,7 +2,7 @@
 // its failure.
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
-import { appendTrendPoints, SAMPLE_INTERVAL_MS, type TrendPoint, computeTrendPoint } from '../doctor/trend.js';
+import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';
 import type { NodeStatus } from '../proto/status.js';
 import type { ServedService } from './node-interface.js';
 
@@ -27,7 +27,9 @@ export class TrendRecorder {
 
   #tick(): void {
     this.#timer = this.#clock.after(SAMPLE_INTERVAL_MS, () => this.#tick());
-    this.#record().catch((error) => this.#logger.debug('cannot collect a metric sample for the web console', { error }));
+    this.#record().catch((error) =>
+      this.#logger.debug('cannot collect a metric sample for the web console', { error }),
+    );
   }
 
   async #record(): Promise<void> {
@@ -35,6 +37,7 @@ export class TrendRecorder {
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
     const ownVitals = statuses.find(({ id }) => id === this.#service.nodeId)?.vitals;
-    if (ownVitals !== undefined) this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);
+    if (ownVitals !== undefined)
+      this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);
   }
 }

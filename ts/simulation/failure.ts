@@ -31,7 +31,10 @@ export class SimulationFailure extends Error {
   readonly seed: number;
 
   constructor(check: SimulationCheck, description: string, seed: number, cause?: unknown) {
-    super(`${check}: ${description}\n  to reproduce, run again with seed: ${seed}`, cause === undefined ? undefined : { cause });
+    super(
+      `${check}: ${description}\n  to reproduce, run again with seed: ${seed}`,
+      cause === undefined ? undefined : { cause },
+    );
     this.check = check;
     this.seed = seed;
   }

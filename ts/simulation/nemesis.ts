@@ -1,8 +1,8 @@
 import { EraftError } from '../base/errors.js';
 import { toJoinResult } from '../embed/join.js';
-import type { StateMachineRuntime } from '../engine/runtime.js';
-import { type SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './simulated-node.js';
+import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import type { Fault } from './options.js';
+import { type BootstrapOptions, type SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
 import type { World } from './world.js';
 
 /** The mean time between the starts of two faults. */
@@ -51,7 +51,10 @@ export class Nemesis {
    *
    * @param candidates - The nodes to choose from. Default: all nodes.
    */
-  async retryUntilSuccess<T>(operation: (runtime: StateMachineRuntime) => Promise<T>, candidates?: readonly SimulatedNode[]): Promise<T> {
+  async retryUntilSuccess<T>(
+    operation: (runtime: StateMachineRuntime) => Promise<T>,
+    candidates?: readonly SimulatedNode[],
+  ): Promise<T> {
     const world = this.#world;
     for (;;) {
       const runtime = world.prng.pick(candidates ?? [...this.#nodes]).process?.runtime;
@@ -101,13 +104,17 @@ export class Nemesis {
       victim.isStalled = false;
     },
     lead: async ({ id, process }) => {
-      await Promise.race([process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError), this.#sleepForFaultDuration()]);
+      await Promise.race([
+        process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError),
+        this.#sleepForFaultDuration(),
+      ]);
     },
     replace: async (victim) => {
       this.#isReplacing = true;
       const replacement = this.#addNode({
         peerListen: `newcomer-${this.counts.replace}:2470`,
-        join: async (request) => toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
+        join: async (request) =>
+          toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
       });
       await replacement.start();
       await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.replace(victim.id, replacement.id));

@@ -1,5 +1,5 @@
-import { type Bytes, assertBytes } from '../base/bytes.js';
-import { type StateMachine, snapshotChecked } from '../engine/state-machine.js';
+import { assertBytes, type Bytes } from '../base/bytes.js';
+import { type StateMachine, snapshotChecked } from '../state-machine/state-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
 import type { World } from './world.js';
 

@@ -3,8 +3,8 @@ import type { Bytes } from '../base/bytes.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
 import { validateInteger } from '../client/options.js';
-import { COMMAND_BYTES_MAX } from '../engine/batch.js';
-import type { StateMachine } from '../engine/state-machine.js';
+import { COMMAND_BYTES_MAX } from '../state-machine/batch.js';
+import type { StateMachine } from '../state-machine/state-machine.js';
 import type { Prng } from './prng.js';
 
 /**
@@ -106,8 +106,16 @@ export const COMMAND_ID_BYTES = 4;
  */
 export function resolveSettings(options: SimulationOptions): Settings {
   if (typeof options?.stateMachine !== 'function' || typeof options.command !== 'function')
-    throw new TypeError('simulate requires two functions: { stateMachine: () => new MyMachine(), command: (random) => bytes }');
-  const { seed = randomInt(UINT32_MAX), replicas = 3, durationMs = 10_000, faults = FAULTS, commandBytesMax = KiB } = options;
+    throw new TypeError(
+      'simulate requires two functions: { stateMachine: () => new MyMachine(), command: (random) => bytes }',
+    );
+  const {
+    seed = randomInt(UINT32_MAX),
+    replicas = 3,
+    durationMs = 10_000,
+    faults = FAULTS,
+    commandBytesMax = KiB,
+  } = options;
   const values = { seed, replicas, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'question', 'invariant', 'state', 'log', ...Object.keys(values)];
   assertKnownOptions('simulate', options, '', { '': names });
@@ -116,6 +124,7 @@ export function resolveSettings(options: SimulationOptions): Settings {
   validateInteger(durationMs, 'durationMs', 1);
   validateInteger(commandBytesMax, 'commandBytesMax', 1, COMMAND_BYTES_MAX - COMMAND_ID_BYTES);
   const unknownFault = faults.find((fault) => !FAULTS.includes(fault));
-  if (unknownFault !== undefined) throw new RangeError(`unknown fault '${unknownFault}'; the valid faults are ${FAULTS.join(', ')}`);
+  if (unknownFault !== undefined)
+    throw new RangeError(`unknown fault '${unknownFault}'; the valid faults are ${FAULTS.join(', ')}`);
   return { ...options, ...values };
 }

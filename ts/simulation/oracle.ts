@@ -1,9 +1,15 @@
 import { inspect } from 'node:util';
 import { type Bytes, copyBytes } from '../base/bytes.js';
-import { assertStateMachine, errorMessage, applyChecked, type StateMachine, snapshotChecked } from '../engine/state-machine.js';
+import {
+  applyChecked,
+  assertStateMachine,
+  errorMessage,
+  type StateMachine,
+  snapshotChecked,
+} from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
-import { COMMAND_ID_BYTES } from './options.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
+import { COMMAND_ID_BYTES } from './options.js';
 import type { World } from './world.js';
 
 /** An instance of the application's state machine, with the history that the oracle tracks for it. */
@@ -46,7 +52,8 @@ export class Oracle {
   subject(name: string): TrackedMachine {
     const machine = this.#world.settings.stateMachine();
     assertStateMachine(machine);
-    if (machine === this.#reference?.machine) throw new TypeError('stateMachine must return a new instance on every call');
+    if (machine === this.#reference?.machine)
+      throw new TypeError('stateMachine must return a new instance on every call');
     return { name, machine, count: 0, isRestored: false };
   }
 
@@ -73,7 +80,10 @@ export class Oracle {
     }
     const step = this.#batchOutcomes.get(subject.count);
     if (step?.ids !== ids.join())
-      this.#world.fail('consistency', `${subject.name} received commands ${ids}, but other replicas received ${step?.ids}`);
+      this.#world.fail(
+        'consistency',
+        `${subject.name} received commands ${ids}, but other replicas received ${step?.ids}`,
+      );
     for (const [i, result] of this.#applyTo(subject, commands).entries()) {
       if (result !== step.results[i])
         this.#failMismatch(subject, `result for ${previewBytes(commands[i])}`, result, step.results[i]);
@@ -126,7 +136,9 @@ export class Oracle {
     const restoreTarget = this.subject('a machine');
     for (const source of [this.#reference, this.subject('a new machine')]) {
       const pieces = streamOf(await this.#snapshotPieces(source));
-      await this.restore(restoreTarget, pieces).catch((cause: unknown) => this.failWithException('snapshot', 'restore', cause));
+      await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
+        this.failWithException('snapshot', 'restore', cause),
+      );
       restoreTarget.count = source.count;
       await this.#compare(restoreTarget, source);
     }

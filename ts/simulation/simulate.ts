@@ -3,13 +3,13 @@
 //
 // simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects faults, and
 // oracle.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
-// time, PRNG, network faults, storage driver and trace. This module may import ts/engine and the layers below it.
-import type { StateMachine } from '../engine/state-machine.js';
-import { SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './simulated-node.js';
-import { Workload } from './workload.js';
+// time, PRNG, network faults, storage driver and trace. This module may import ts/state-machine and the layers below it.
+import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
-import { type SimulationOptions, type SimulationReport, resolveSettings } from './options.js';
+import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
 import { Oracle } from './oracle.js';
+import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
+import { Workload } from './workload.js';
 import { World } from './world.js';
 
 /** The virtual time that is allowed for the cluster to form and to recover after the last fault. */
@@ -64,7 +64,9 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
       await world.sleep(TIMEOUT_MS);
       await catchUp();
     }
-    await world.runInRealTime(() => oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.subject ?? [])));
+    await world.runInRealTime(() =>
+      oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.subject ?? [])),
+    );
   }
 
   const onTimeout = (): never => world.fail('liveness', 'the cluster did not recover after the faults ended');

@@ -1,16 +1,16 @@
 import { randomUUID } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
-import { StateMachineRuntime } from '../engine/runtime.js';
-import { CHUNKS_IN_FLIGHT_MAX } from '../engine/snapshotter.js';
 import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
+import { StateMachineRuntime } from '../state-machine/runtime.js';
+import { CHUNKS_IN_FLIGHT_MAX } from '../state-machine/snapshotter.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
-import { StorageDriver } from './storage-driver.js';
-import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import { ObservedMachine } from './observed-machine.js';
 import type { Oracle, TrackedMachine } from './oracle.js';
+import { StorageDriver } from './storage-driver.js';
 import { ProcessClock } from './virtual-clock.js';
+import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
 const CHUNK_BYTES = 2 * KiB;
@@ -61,7 +61,12 @@ export class SimulatedNode {
     const node = await KvNode.open({
       ...this.#bootstrap,
       ...scaledDownOptions(world.settings.commandBytesMax),
-      environment: { clock, random, network, openStorage: (storageOptions) => this.#openStorage(storageOptions, clock) },
+      environment: {
+        clock,
+        random,
+        network,
+        openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
+      },
     });
     const stateMachine = new ObservedMachine(world, this.#oracle, `replica ${this.id}`);
     const runtime = new StateMachineRuntime(node, {
@@ -90,7 +95,9 @@ export class SimulatedNode {
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
     storage?.crash(this.#world.prng.seed());
-    await this.#world.runInRealTime(async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()));
+    await this.#world.runInRealTime(
+      async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()),
+    );
   }
 
   /** Crashes the node and deletes its disk. */
@@ -101,7 +108,12 @@ export class SimulatedNode {
 
   async #openStorage(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
     const { prng, time } = this.#world;
-    const steppedOptions = { ...options, mode: 'stepped', memoryDisk: this.#memoryDiskName, entropy: prng.hex(64) } as const;
+    const steppedOptions = {
+      ...options,
+      mode: 'stepped',
+      memoryDisk: this.#memoryDiskName,
+      entropy: prng.hex(64),
+    } as const;
     const storage = await this.#world.runInRealTime(() => openStorage(steppedOptions));
     this.#storage = storage;
     const driver = new StorageDriver(storage, time, {

@@ -1,9 +1,9 @@
-import { copyBytes, assertBytes } from '../base/bytes.js';
+import { assertBytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import type { StateMachineRuntime } from '../engine/runtime.js';
-import { Prng } from './prng.js';
+import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import { COMMAND_ID_BYTES } from './options.js';
 import type { Oracle } from './oracle.js';
+import { Prng } from './prng.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
@@ -48,7 +48,10 @@ export class Workload {
     assertBytes(command, 'command');
     const numbered = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
     const bytes = numbered.length - COMMAND_ID_BYTES;
-    if (bytes > settings.commandBytesMax) throw new RangeError(`a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`);
+    if (bytes > settings.commandBytesMax)
+      throw new RangeError(
+        `a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`,
+      );
     const id = ++this.#lastCommandId;
     numbered.writeUInt32LE(id);
     try {
@@ -66,7 +69,11 @@ export class Workload {
     const minCount = consistency === 'stale' ? 0 : this.#oracle.count;
     try {
       const observedCount = Number(await runtime.query(query, { consistency }));
-      if (observedCount < minCount) this.#world.fail('consistency', `a linearizable query observed ${observedCount} commands, but ${minCount} were applied before it started`);
+      if (observedCount < minCount)
+        this.#world.fail(
+          'consistency',
+          `a linearizable query observed ${observedCount} commands, but ${minCount} were applied before it started`,
+        );
       this.#world.counts.answered += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;

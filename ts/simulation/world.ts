@@ -1,12 +1,12 @@
 import { MiB } from '../base/limits.js';
 import { setImmediate } from '../base/timers.js';
 import { MemoryHub } from '../transport/memory-network.js';
-import { Prng } from './prng.js';
 import { type SimulationCheck, SimulationFailure } from './failure.js';
+import { NetworkFaults } from './network-faults.js';
 import type { Settings } from './options.js';
+import { Prng } from './prng.js';
 import { Trace } from './trace.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
-import { NetworkFaults } from './network-faults.js';
 
 const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 

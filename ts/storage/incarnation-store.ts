@@ -1,4 +1,4 @@
-import { type Engine, callNative } from './native.js';
+import { callNative, type Engine } from './native.js';
 
 /**
  * The persistent state for rollback detection: this data directory's incarnations, and the node's record of its peers'

@@ -1,4 +1,4 @@
-import { type Engine, callNative } from './native.js';
+import { callNative, type Engine } from './native.js';
 
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;

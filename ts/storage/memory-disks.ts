@@ -1,6 +1,6 @@
 // Named in-memory disks with fault injection, for the simulator. A disk outlives the storage that is opened on it, so a
 // simulated node can crash and restart with its data.
-import { loadAddon, callNative } from './native.js';
+import { callNative, loadAddon } from './native.js';
 
 /** Deletes an in-memory disk that is no longer in use. */
 export function deleteMemoryDisk(name: string): void {

@@ -1,22 +1,22 @@
 // Implements `Storage` with the native addon.
 
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { type IncarnationStore, NativeIncarnationStore } from './incarnation-store.js';
 import { type LogStore, NativeLogStore } from './log-store.js';
-import { type Engine, toEraftError, loadAddon, callNative } from './native.js';
-import { NativeIncarnationStore, type IncarnationStore } from './incarnation-store.js';
-import { toEngineOptions, type StorageOptions } from './options.js';
+import { callNative, type Engine, loadAddon, toEraftError } from './native.js';
+import { type StorageOptions, toEngineOptions } from './options.js';
 import { NativeSnapshotStore, type SnapshotStore } from './snapshot-store.js';
 import { NativeStateMachine, type StateMachine } from './state-machine.js';
 import type {
   DiskFault,
   DurableLog,
-  SplitChild,
   GroupRecovery,
-  StorageProgress,
   ReplicaTombstone,
+  SplitChild,
   Storage,
   StorageDigest,
   StorageIdentity,
+  StorageProgress,
   StorageStats,
 } from './storage.js';
 

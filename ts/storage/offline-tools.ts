@@ -1,7 +1,7 @@
 // Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery.
 import { EraftError } from '../base/errors.js';
-import { toEraftError, loadAddon } from './native.js';
-import { toEngineOptions, type StorageOptions } from './options.js';
+import { loadAddon, toEraftError } from './native.js';
+import { type StorageOptions, toEngineOptions } from './options.js';
 
 /** The state of one group in an inspected WAL. */
 export interface InspectedLogGroup {

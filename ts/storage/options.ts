@@ -101,7 +101,8 @@ export function validateTuning(tuning: Optional<StorageTuning>): void {
       Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= max;
     if (name === 'pollMicros' && !isIntegerUpTo(POLL_MICROS_MAX)) fail(`an integer from 0 to ${POLL_MICROS_MAX}`);
     if (typeof defaultValue === 'number' && !isIntegerUpTo(Number.MAX_SAFE_INTEGER)) fail('a non-negative integer');
-    if (name === 'cacheBytes' && !isIntegerUpTo(totalmem())) fail(`at most this machine's memory (${totalmem()} bytes)`);
+    if (name === 'cacheBytes' && !isIntegerUpTo(totalmem()))
+      fail(`at most this machine's memory (${totalmem()} bytes)`);
     if (typeof value !== typeof defaultValue) fail(`a ${typeof defaultValue}`);
   }
 }

@@ -1,4 +1,4 @@
-import { type Engine, type EngineSnapshot, callNative } from './native.js';
+import { callNative, type Engine, type EngineSnapshot } from './native.js';
 
 /** A complete snapshot file, which holds a group's state after the entry at `index`. */
 export type Snapshot = Readonly<EngineSnapshot>;

@@ -1,4 +1,4 @@
-import { type Engine, type EngineLoan, type EnginePlace, toEraftError, callNative } from './native.js';
+import { callNative, type Engine, type EngineLoan, type EnginePlace, toEraftError } from './native.js';
 
 /**
  * The header of each record that `takeResults` writes: index u64, term u64, batches u32, bytes u32, group u32, zero

@@ -1,5 +1,6 @@
 // The interface through which the higher layers use a data directory.
 import type { EraftError } from '../base/errors.js';
+import type { IncarnationStore } from './incarnation-store.js';
 import type { LogStore } from './log-store.js';
 import type {
   EngineBirth,
@@ -11,7 +12,6 @@ import type {
   EngineRemoved,
   EngineStats,
 } from './native.js';
-import type { IncarnationStore } from './incarnation-store.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 

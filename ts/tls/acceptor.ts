@@ -5,8 +5,8 @@ import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import type { Timer } from '../base/clock.js';
-import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
 import { describeCertificateError } from './error-messages.js';
+import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
 import type { TlsContext } from './tls.js';
 
 export interface TlsAcceptorOptions {
@@ -125,21 +125,21 @@ export class TlsAcceptor {
       this.#reject(socket, reason);
       return;
     }
-    if (socket.authorized) this.#authenticatedSockets.add(socket.once('close', () => this.#authenticatedSockets.delete(socket)));
+    if (socket.authorized)
+      this.#authenticatedSockets.add(socket.once('close', () => this.#authenticatedSockets.delete(socket)));
     this.#admit(socket);
   }
 
   #checkCertificate(socket: TLSSocket): string {
     const hasCertificate = socket.getPeerCertificate()?.raw !== undefined;
-    if (hasCertificate && !socket.authorized) return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
+    if (hasCertificate && !socket.authorized)
+      return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
     if (this.#options.accepts === 'nodes') {
       if (!hasCertificate) return 'this port is for nodes and requires a node certificate, but none was presented';
       return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : '';
     }
     const isMissing = this.#tls.options.requireClientCert === true && authenticatedClientName(socket) === undefined;
-    return isMissing
-      ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)'
-      : '';
+    return isMissing ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)' : '';
   }
 
   #admitPlaintext(socket: Socket): void {
@@ -171,7 +171,12 @@ export class TlsAcceptor {
     const { clock, logger } = this.#tls;
     if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS) return;
     this.#loggedAt = clock.now();
-    logger.warn('rejected a connection', { code: 'ERAFT_TLS', from: socket.remoteAddress, port: socket.localPort, reason });
+    logger.warn('rejected a connection', {
+      code: 'ERAFT_TLS',
+      from: socket.remoteAddress,
+      port: socket.localPort,
+      reason,
+    });
   }
 }
 

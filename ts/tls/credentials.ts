@@ -6,9 +6,9 @@ import { text } from 'node:stream/consumers';
 import { createSecureContext, type SecureContext } from 'node:tls';
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
-import { commonNameOf, certificateNodeId, checkNodeIdentity } from './identity.js';
-import { type ClientTlsOptions, isPath, PEM_FIELDS } from './options.js';
 import { UNTRUSTED_MESSAGE } from './error-messages.js';
+import { certificateNodeId, checkNodeIdentity, commonNameOf } from './identity.js';
+import { type ClientTlsOptions, isPath, PEM_FIELDS } from './options.js';
 
 type PemField = (typeof PEM_FIELDS)[number];
 export type PemTexts = Partial<Record<PemField, string>>;
@@ -65,7 +65,11 @@ export async function readPems(options: ClientTlsOptions): Promise<PemTexts> {
  *   root in `ca`. Undefined skips both checks, because no peer will verify the certificate.
  * @throws {@link EraftError} `ERAFT_TLS` if a check fails.
  */
-export function parseCredentials(options: ClientTlsOptions, pems: PemTexts, expectedNodeId: number | undefined): TlsCredentials {
+export function parseCredentials(
+  options: ClientTlsOptions,
+  pems: PemTexts,
+  expectedNodeId: number | undefined,
+): TlsCredentials {
   const orThrow = <T>(field: PemField, problem: string, parse: () => T): T => {
     try {
       return parse();
@@ -74,7 +78,8 @@ export function parseCredentials(options: ClientTlsOptions, pems: PemTexts, expe
     }
   };
   const read = (field: PemField): X509Certificate[] => {
-    if (MISSING_LINE_BREAK.test(pems[field] ?? '')) throw invalidPemError(options, field, 'lacks a line break between two certificates');
+    if (MISSING_LINE_BREAK.test(pems[field] ?? ''))
+      throw invalidPemError(options, field, 'lacks a line break between two certificates');
     return orThrow(field, 'is not a complete PEM certificate', () => parseCertificates(pems[field]));
   };
   const [authorities, [leaf, ...intermediates]] = [read('ca'), read('cert')];
@@ -84,11 +89,17 @@ export function parseCredentials(options: ClientTlsOptions, pems: PemTexts, expe
       createPrivateKey(pems.key ?? ''),
     );
     if (!leaf.checkPrivateKey(key)) throw invalidPemError(options, 'key', 'does not match the certificate');
-    const problem = checkValidityPeriod(chain) || (expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(leaf.toLegacyObject()), expectedNodeId));
+    const problem =
+      checkValidityPeriod(chain) ||
+      (expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(leaf.toLegacyObject()), expectedNodeId));
     if (problem !== '') throw invalidPemError(options, 'cert', problem);
     const isTrusted = chain.some((certificate) => authorities.includes(certificate) && isRoot(certificate));
     if (expectedNodeId !== undefined && !isTrusted)
-      throw invalidPemError(options, 'cert', `${UNTRUSTED_MESSAGE}. The CA file must contain the root, and the certificate file any intermediates`);
+      throw invalidPemError(
+        options,
+        'cert',
+        `${UNTRUSTED_MESSAGE}. The CA file must contain the root, and the certificate file any intermediates`,
+      );
   }
   return {
     pems,
@@ -109,7 +120,8 @@ function parseCertificates(pem: string | undefined): X509Certificate[] {
   const [, ...blocks] = pem.split('-----BEGIN CERTIFICATE');
   if (blocks.length === 0) throw new Error('no certificate');
   const certificates = blocks.map((block) => new X509Certificate(`-----BEGIN CERTIFICATE${block}`));
-  if (certificates.some((certificate) => Number.isNaN(expiryOf(certificate) - Date.parse(certificate.validFrom)))) throw new Error('invalid validity dates');
+  if (certificates.some((certificate) => Number.isNaN(expiryOf(certificate) - Date.parse(certificate.validFrom))))
+    throw new Error('invalid validity dates');
   return certificates;
 }
 
@@ -134,8 +146,10 @@ function buildChain(
 function checkValidityPeriod(chain: readonly X509Certificate[]): string {
   for (const [i, certificate] of chain.entries()) {
     const prefix = i === 0 ? '' : 'was issued by a CA certificate that ';
-    if (expiryOf(certificate) < Date.now()) return `${prefix}has expired (${certificate.validTo}). Renew it, or correct the clock`;
-    if (Date.parse(certificate.validFrom) > Date.now()) return `${prefix}is not valid yet (${certificate.validFrom}). Check the clock`;
+    if (expiryOf(certificate) < Date.now())
+      return `${prefix}has expired (${certificate.validTo}). Renew it, or correct the clock`;
+    if (Date.parse(certificate.validFrom) > Date.now())
+      return `${prefix}is not valid yet (${certificate.validFrom}). Check the clock`;
   }
   return '';
 }

@@ -59,7 +59,11 @@ export function isPath(pem: Pem | undefined): pem is string {
 }
 
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
-export function validateClientTlsOptions(apiName: string, tls: ClientTlsOptions, extraFields: readonly string[] = []): void {
+export function validateClientTlsOptions(
+  apiName: string,
+  tls: ClientTlsOptions,
+  extraFields: readonly string[] = [],
+): void {
   if (typeof tls !== 'object' || tls === null) throw new TypeError('tls must be an object: { ca, cert, key }');
   assertKnownOptions(apiName, tls, 'tls', { tls: [...PEM_FIELDS, ...extraFields] });
   for (const field of PEM_FIELDS) {
@@ -68,7 +72,9 @@ export function validateClientTlsOptions(apiName: string, tls: ClientTlsOptions,
       throw new TypeError(`tls.${field} must be PEM data or the path of a PEM file`);
   }
   if ((tls.cert === undefined) !== (tls.key === undefined))
-    throwConfigError('a certificate and its key must be set together: set both --tls-cert and --tls-key (tls.cert, tls.key)');
+    throwConfigError(
+      'a certificate and its key must be set together: set both --tls-cert and --tls-key (tls.cert, tls.key)',
+    );
 }
 
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
@@ -79,7 +85,9 @@ export function validateTlsOptions(apiName: string, tls: TlsOptions, hasPeers: b
   }
   if (tls.cert === undefined) throwConfigError('serving TLS requires --tls-cert and --tls-key (tls.cert, tls.key)');
   if (tls.ca === undefined && (hasPeers || tls.requireClientCert))
-    throwConfigError(`verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`);
+    throwConfigError(
+      `verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`,
+    );
   if (tls.optional && tls.requireClientCert)
     throwConfigError('TLS cannot be optional while client certificates are required: remove one of the two options');
 }

@@ -1,6 +1,6 @@
 // Loads certificates, and makes and accepts TLS connections with a verified remote identity.
 //
-// This directory does not decide cluster membership (ts/host) or client permissions (ts/kv/access/access-control.ts), and does
+// This directory does not decide cluster membership (ts/multiraft) or client permissions (ts/kv/auth/access-control.ts), and does
 // not issue certificates (ts/cli/certificate-authority.ts). It imports only from ts/base. Other modules get a `TlsContext` from
 // load.ts, so that node:tls is loaded only if TLS is in use.
 //
@@ -12,11 +12,11 @@ import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { TlsAcceptor, type TlsAcceptorOptions } from './acceptor.js';
+import { type PemTexts, parseCredentials, readPems, type TlsCredentials } from './credentials.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
-import { type TlsCredentials, parseCredentials, readPems, type PemTexts } from './credentials.js';
 import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
-import type { TlsStatus } from './status.js';
 import { verifyWithSelfHandshake } from './self-test.js';
+import type { TlsStatus } from './status.js';
 
 /**
  * The files are polled, because only rereading them detects changes on every file system and through swapped symlinks.
@@ -97,7 +97,8 @@ export class TlsContext {
    */
   connect(target: TcpSocketConnectOpts & { readonly host: string }, expectedNodeId?: number): TLSSocket {
     const check = (host: string, certificate: PeerCertificate): Error | undefined => {
-      const problem = expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
+      const problem =
+        expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
       if (problem !== '') return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
       return expectedNodeId ? undefined : checkServerIdentity(host, certificate);
     };
@@ -146,7 +147,9 @@ export class TlsContext {
       const credentials = parseCredentials(this.options, pems, this.#expectedNodeId);
       if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
       this.credentials = credentials;
-      const caRemoved = old.caFingerprints.some((fingerprint) => !this.credentials.caFingerprints.includes(fingerprint));
+      const caRemoved = old.caFingerprints.some(
+        (fingerprint) => !this.credentials.caFingerprints.includes(fingerprint),
+      );
       for (const watcher of this.#watchers) watcher(caRemoved);
     } catch (error) {
       this.credentials = old; // The next poll then retries.

@@ -20,7 +20,9 @@ export function validateExposure(
 ): void {
   if (isLoopback(parseHostPort(address).host) || insecure === true) return;
   const steps = [
-    ...(tls === undefined ? ['set --tls-ca, --tls-cert and --tls-key (tls) to the files that eraft cert init creates'] : []),
+    ...(tls === undefined
+      ? ['set --tls-ca, --tls-cert and --tls-key (tls) to the files that eraft cert init creates']
+      : []),
     ...(tls?.optional === true ? ['remove --tls-optional (tls.optional)'] : []),
     ...(audience === 'clients' && auth !== true ? ['enable access control with --auth (auth)'] : []),
   ];

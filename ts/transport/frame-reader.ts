@@ -76,7 +76,8 @@ export class FrameReader {
 
   #nextPrefix(offset: number): PeerPrefix {
     const prefix = readPeerPrefix(this.#buffer, offset, this.frameBytesMax);
-    if (prefix.sequence !== this.#nextFrameNumber) throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
+    if (prefix.sequence !== this.#nextFrameNumber)
+      throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
     this.#nextFrameNumber = (this.#nextFrameNumber + 1) >>> 0;
     return prefix;
   }

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../base/errors.js';
-import { type FeatureLevel, checkBuildNotTooOld } from '../base/feature-level.js';
+import { checkBuildNotTooOld, type FeatureLevel } from '../base/feature-level.js';
 import type { PeerHello, Uid } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Refusal } from './peer-error.js';
@@ -26,7 +26,7 @@ export interface LocalView {
  * Validates a peer's hello. Returns null to accept the peer, or the reason to refuse it.
  *
  * A node whose directory id contradicts the membership is refused. Its disk is not the one that voted and acknowledged
- * under that node id, so none of its messages may count (see ts/host/members/membership.ts).
+ * under that node id, so none of its messages may count (see ts/multiraft/membership/membership.ts).
  *
  * Hellos are unauthenticated, so the reason that is sent back never reveals a cluster id or a directory id.
  *
@@ -69,7 +69,11 @@ function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHell
     return refusal('ERAFT_WRONG_CLUSTER', reason, publicReason);
   }
   if (cluster === local.clusterId || cluster === '' || local.clusterId === '') return null;
-  return refusal('ERAFT_WRONG_CLUSTER', `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`, publicReason);
+  return refusal(
+    'ERAFT_WRONG_CLUSTER',
+    `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`,
+    publicReason,
+  );
 }
 
 function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusal | null {
@@ -90,7 +94,12 @@ function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusa
   }
   if (recordedUid !== undefined && recordedUid !== null && recordedUid !== uid) {
     const reason = `node ${node} has directory id ${uid}, but the cluster expects ${recordedUid}: ${DIRECTORY_REPLACED}`;
-    return refusal(code, reason, `the cluster expects a different data directory for node ${node}: ${DIRECTORY_REPLACED}`, node);
+    return refusal(
+      code,
+      reason,
+      `the cluster expects a different data directory for node ${node}: ${DIRECTORY_REPLACED}`,
+      node,
+    );
   }
   return null;
 }

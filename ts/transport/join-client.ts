@@ -15,7 +15,12 @@ import { TcpConnection } from './tcp-connection.js';
  * @returns The client frame with the response.
  * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
  */
-export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs: number, tls?: TlsContext): Promise<Uint8Array> {
+export function sendJoinRequest(
+  address: string,
+  request: Uint8Array,
+  timeoutMs: number,
+  tls?: TlsContext,
+): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = parseHostPort(address);
     const socket = tls?.connect(target, 0) ?? connect(target);
@@ -31,7 +36,9 @@ export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs:
       onClosed: ({ error }, reason) => {
         const tlsError = describeTlsError(error);
         reject(
-          tlsError ? new EraftError('ERAFT_TLS', `${address}: ${tlsError}`) : new Error(reason || 'the connection was closed'),
+          tlsError
+            ? new EraftError('ERAFT_TLS', `${address}: ${tlsError}`)
+            : new Error(reason || 'the connection was closed'),
         );
       },
     });

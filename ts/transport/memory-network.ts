@@ -2,13 +2,13 @@
 // delay, or are lost. They are copied when sent and decoded on arrival, as on a real connection.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
-import { stampPeerFrameSequence, PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
 import { copySlice } from '../proto/table-reader.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { FrameReader } from './frame-reader.js';
-import type { Network, NetworkHandler, PeerCounters, PeerAddresses } from './network.js';
-import { refusedByPeer, refusedLocally, type Refusal, type PeerError } from './peer-error.js';
+import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
+import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './peer-error.js';
 
 export interface MemoryHubOptions {
   readonly clock: Clock;

@@ -9,7 +9,7 @@
 // ts/transport/memory-network.ts in virtual time.
 import type { PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Refusal, PeerError } from './peer-error.js';
+import type { PeerError, Refusal } from './peer-error.js';
 
 /** A pending request on the peer port from a node that is not a member yet. */
 export interface JoinRequest {

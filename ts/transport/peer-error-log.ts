@@ -3,9 +3,9 @@ import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
+import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './peer-error.js';
 import type { TcpConnection } from './tcp-connection.js';
 import type { Peer } from './tcp-peer.js';
-import { refusedByPeer, refusedLocally, type Refusal, type PeerError } from './peer-error.js';
 
 // How often an unauthenticated connection that claims a peer's id may change that peer's error.
 const UNAUTHENTICATED_UPDATE_INTERVAL_MS = 1_000;
@@ -42,7 +42,12 @@ export class PeerErrorLog {
     if (peerError !== null && peer.isFallbackAddress && WRONG_ADDRESS_ERRORS.has(peerError.code)) return;
     const previous = peer.error;
     peer.errorAt = this.#options.clock.now();
-    if (previous?.source === peerError?.source && previous?.reason === peerError?.reason && previous?.isAuthenticated === peerError?.isAuthenticated) return;
+    if (
+      previous?.source === peerError?.source &&
+      previous?.reason === peerError?.reason &&
+      previous?.isAuthenticated === peerError?.isAuthenticated
+    )
+      return;
     peer.error = peerError;
     this.#options.onPeerError(peer.id, peerError);
   }
@@ -69,7 +74,8 @@ export class PeerErrorLog {
     const { id, clock, logger } = this.#options;
     if (peer !== undefined && !peer.connected && hello.to === id) {
       peer.refused++;
-      if (peer.error?.source !== 'us' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS) this.report(peer, refusedLocally(refusal, false));
+      if (peer.error?.source !== 'us' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS)
+        this.report(peer, refusedLocally(refusal, false));
     } else if (this.#mayLog()) {
       const logFields = { replica: hello.node, from: connection.remoteAddress, why: refusal.reason };
       logger.warn('refused a node that does not belong to this cluster', logFields);

@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../base/errors.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
-import { isEncrypted } from '../tls/identity.js';
 import { describeTlsError } from '../tls/error-messages.js';
+import { isEncrypted } from '../tls/identity.js';
 import type { HostPort } from './address.js';
 import type { TcpConnection } from './tcp-connection.js';
 
@@ -36,15 +36,23 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 /** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
 export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
   const tlsError = describeTlsError(connection.error);
-  if (tlsError !== undefined) return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
+  if (tlsError !== undefined)
+    return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE
     : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
-  return { source: 'network', code, subjectNode: 0, reason: `${host}:${port} is unreachable: ${cause}`, isAuthenticated: false };
+  return {
+    source: 'network',
+    code,
+    subjectNode: 0,
+    reason: `${host}:${port} is unreachable: ${cause}`,
+    isAuthenticated: false,
+  };
 }
 
-const TLS_HANGUP_MESSAGE = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
+const TLS_HANGUP_MESSAGE =
+  'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
 
 const NETWORK_ERRORS: Readonly<Record<string, string>> = {
   ENOTFOUND: 'the host name does not resolve (ENOTFOUND); it is looked up again on each attempt',
@@ -55,8 +63,16 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
 /**
  * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. It names both.
  */
-export function duplicateNodeRefusal(firstHello: PeerHello, firstConnection: TcpConnection, secondHello: PeerHello, secondConnection: TcpConnection): PeerRefusal {
-  const [first, second] = [describeProcess(firstHello, firstConnection), describeProcess(secondHello, secondConnection)];
+export function duplicateNodeRefusal(
+  firstHello: PeerHello,
+  firstConnection: TcpConnection,
+  secondHello: PeerHello,
+  secondConnection: TcpConnection,
+): PeerRefusal {
+  const [first, second] = [
+    describeProcess(firstHello, firstConnection),
+    describeProcess(secondHello, secondConnection),
+  ];
   const reason =
     `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;

@@ -73,10 +73,15 @@ export class PeerListener {
       const { code = '', message } = error as NodeJS.ErrnoException;
       const inUse = code === 'EADDRINUSE';
       const problem = `cannot listen for peers on ${this.#options.listen}: ${inUse ? 'the address is already in use' : message}`;
-      if (!TRANSIENT_ERRORS.has(code)) throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
+      if (!TRANSIENT_ERRORS.has(code))
+        throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
       this.#retryListen(problem);
     }
-    this.#tlsGate = this.#options.tls?.createAcceptor({ accepts: 'nodes', onAccepted: (socket) => this.#startConnection(socket), encodeRejection: encodeTlsRefusal });
+    this.#tlsGate = this.#options.tls?.createAcceptor({
+      accepts: 'nodes',
+      onAccepted: (socket) => this.#startConnection(socket),
+      encodeRejection: encodeTlsRefusal,
+    });
   }
 
   /** The bound port, which is useful if the OS chose it. Zero while not listening. */
@@ -92,7 +97,11 @@ export class PeerListener {
   }
 
   /** Passes a join request to the handler, and exempts its connection from the handshake timeout. */
-  handleJoinRequest(connection: TcpConnection, request: Uint8Array, handler: Pick<NetworkHandler, 'onJoinRequest'>): void {
+  handleJoinRequest(
+    connection: TcpConnection,
+    request: Uint8Array,
+    handler: Pick<NetworkHandler, 'onJoinRequest'>,
+  ): void {
     if (this.#joinRequests.has(connection) || this.#joinRequests.size >= JOIN_REQUESTS_MAX) {
       connection.close('too many concurrent join requests');
       return;
@@ -113,7 +122,8 @@ export class PeerListener {
 
   /** Closes unauthenticated connections that have been silent for too long. */
   watchdogTick(): void {
-    for (const connection of [...this.#unauthenticated]) if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');
+    for (const connection of [...this.#unauthenticated])
+      if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');
   }
 
   async close(): Promise<void> {

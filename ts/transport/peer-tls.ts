@@ -1,9 +1,9 @@
 // The TLS checks of the peer handshake. The safety argument is in ts/tls/identity.ts.
 import { stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { encodePeerRefusal, type PeerHello } from '../proto/peer-hello.js';
-import { isEncrypted, authenticatedNodeId, checkNodeIdentity } from '../tls/identity.js';
-import type { TcpConnection } from './tcp-connection.js';
+import { authenticatedNodeId, checkNodeIdentity, isEncrypted } from '../tls/identity.js';
 import type { Refusal } from './peer-error.js';
+import type { TcpConnection } from './tcp-connection.js';
 
 /**
  * Returns a refusal unless the certificate names the node that sent the hello. Accepts unencrypted connections, which

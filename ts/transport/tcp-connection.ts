@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../base/limits.js';
-import { encodeRaftFrame, stampPeerFrameSequence, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodeRaftFrame, PEER_FRAME, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import {
   decodePeerHello,
   decodePeerRefusal,
@@ -104,7 +104,8 @@ export class TcpConnection {
    */
   checkFrameTimeout(): boolean {
     const { partialBytes } = this.#reader;
-    this.#partialFrameTicks = partialBytes > 0 && this.#framesAtLastTick === this.receivedFrames ? this.#partialFrameTicks + 1 : 0;
+    this.#partialFrameTicks =
+      partialBytes > 0 && this.#framesAtLastTick === this.receivedFrames ? this.#partialFrameTicks + 1 : 0;
     this.#framesAtLastTick = this.receivedFrames;
     return this.#partialFrameTicks > FRAME_TICKS_MAX + partialBytes / BYTES_PER_TICK_MIN;
   }
@@ -215,7 +216,8 @@ export class TcpConnection {
     if (kind === PEER_FRAME.hello) this.#events.onHello(this, decodePeerHello(head));
     else if (kind === PEER_FRAME.refusal) this.#events.onRefusal(this, decodePeerRefusal(head));
     else if (this.isEstablished) this.#events.onFrame(this, kind, head, tail);
-    else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply) this.#events.onJoinFrame(this, kind, head);
+    else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply)
+      this.#events.onJoinFrame(this, kind, head);
     else throw new Error(`received a frame of kind ${kind} before the hello`);
   };
 }

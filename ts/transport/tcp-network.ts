@@ -16,14 +16,14 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { TlsContext } from '../tls/tls.js';
 import { tryParseHostPort } from './address.js';
 import { Backoff } from './backoff.js';
-import { PeerErrorLog } from './peer-error-log.js';
 import { FrameReader } from './frame-reader.js';
-import type { Network, NetworkHandler, PeerCounters, PeerAddresses } from './network.js';
+import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
+import { closedDuringTlsHandshake, duplicateNodeRefusal, refusedLocally, unreachableError } from './peer-error.js';
+import { PeerErrorLog } from './peer-error-log.js';
 import { PeerListener } from './peer-listener.js';
 import { validateCertificate } from './peer-tls.js';
 import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
-import { Peer, type DuplicateConnection } from './tcp-peer.js';
-import { refusedLocally, closedDuringTlsHandshake, duplicateNodeRefusal, unreachableError } from './peer-error.js';
+import { type DuplicateConnection, Peer } from './tcp-peer.js';
 
 export interface TcpNetworkOptions {
   readonly id: ReplicaId;
@@ -65,7 +65,10 @@ export class TcpNetwork implements Network {
 
   constructor(options: TcpNetworkOptions) {
     this.#options = options;
-    this.#errorLog = new PeerErrorLog({ ...options, onPeerError: (id, peerError) => this.#handler?.onPeerError(id, peerError) });
+    this.#errorLog = new PeerErrorLog({
+      ...options,
+      onPeerError: (id, peerError) => this.#handler?.onPeerError(id, peerError),
+    });
     this.setPeers(new Map([...options.peers].map(([id, address]) => [id, [address]])));
     const onListenStatus = (problem: string): void => this.#handler?.onListenStatus(problem);
     this.#listener = new PeerListener({ ...options, events: this.#acceptedEvents, onListenStatus });
@@ -117,7 +120,12 @@ export class TcpNetwork implements Network {
   send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
     const connection = peer?.outbound;
-    if (peer === undefined || connection === undefined || !connection.isOpen || connection.queuedBytes > this.#options.queueBytesMax) {
+    if (
+      peer === undefined ||
+      connection === undefined ||
+      !connection.isOpen ||
+      connection.queuedBytes > this.#options.queueBytesMax
+    ) {
       if (peer !== undefined) peer.dropped++;
       return false;
     }
@@ -216,7 +224,8 @@ export class TcpNetwork implements Network {
         return;
       }
       if (connection.isEstablished) {
-        if (connection.incarnation !== hello.incarnation) throw new Error('the peer incarnation changed within one connection');
+        if (connection.incarnation !== hello.incarnation)
+          throw new Error('the peer incarnation changed within one connection');
         handler.onHello(hello);
         return;
       }
@@ -227,12 +236,14 @@ export class TcpNetwork implements Network {
       handler.onHello(hello);
       this.#updateConnected(peer);
     },
-    onRefusal: (connection, refusal) => this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal),
+    onRefusal: (connection, refusal) =>
+      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal),
     onFrame: (connection, kind, head, tail) => this.#handler?.onFrame(connection.peer, kind, head, tail),
     onJoinFrame: () => {
       throw new Error('received a join frame on a dialled connection');
     },
-    onInvalidFrame: (connection, error) => this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+    onInvalidFrame: (connection, error) =>
+      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
     onClosed: (connection, reason) => {
       const peer = this.#peers.get(connection.peer);
       if (peer === undefined || peer.inbound !== connection) return;
@@ -245,7 +256,8 @@ export class TcpNetwork implements Network {
         return;
       }
       if (!connection.isEstablished) {
-        if (!connection.refused && peer.address !== null) this.#errorLog.report(peer, unreachableError(peer.address, connection, reason));
+        if (!connection.refused && peer.address !== null)
+          this.#errorLog.report(peer, unreachableError(peer.address, connection, reason));
         peer.onDialFailed();
       }
       const retryMs = peer.backoff.next();
@@ -286,10 +298,12 @@ export class TcpNetwork implements Network {
       throw new Error('received a frame on a send-only connection');
     },
     onJoinFrame: (connection, kind, frame) => {
-      if (kind !== PEER_FRAME.joinRequest || this.#handler === null) throw new Error('received an unexpected join frame');
+      if (kind !== PEER_FRAME.joinRequest || this.#handler === null)
+        throw new Error('received an unexpected join frame');
       this.#listener.handleJoinRequest(connection, frame, this.#handler);
     },
-    onInvalidFrame: (connection, error) => this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+    onInvalidFrame: (connection, error) =>
+      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
     onClosed: (connection) => {
       this.#listener.untrack(connection);
       this.#unflushed.delete(connection);
@@ -306,7 +320,8 @@ export class TcpNetwork implements Network {
     this.#listener.untrack(connection);
     // Close the old connections first, so that the handler learns that frames in flight may be lost.
     peer.outbound?.close('replaced by a newer connection');
-    if (peer.inbound?.isEstablished === true && peer.inbound.incarnation !== hello.incarnation) peer.inbound.close(PEER_RESTARTED);
+    if (peer.inbound?.isEstablished === true && peer.inbound.incarnation !== hello.incarnation)
+      peer.inbound.close(PEER_RESTARTED);
     connection.establish(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
     connection.sendHello(handler.hello(peer.id));
     peer.outbound = connection;
@@ -349,7 +364,8 @@ export class TcpNetwork implements Network {
     handler?.onConnected(peer.id, connected);
     const { duplicate } = peer;
     peer.duplicate = undefined;
-    if (!connected && handler !== null && duplicate?.connection.isOpen === true) this.#adoptOutbound(handler, peer, duplicate.connection, duplicate.hello);
+    if (!connected && handler !== null && duplicate?.connection.isOpen === true)
+      this.#adoptOutbound(handler, peer, duplicate.connection, duplicate.hello);
   }
 
   // ---- Watchdog
@@ -369,7 +385,8 @@ export class TcpNetwork implements Network {
       inbound.close(inbound.isEstablished ? 'the peer has stopped sending' : 'timed out waiting for a response');
     } else if (inbound?.checkFrameTimeout() === true) inbound.close('timed out waiting for the rest of a frame');
     outbound?.checkSendQueue();
-    if (peer.duplicate !== undefined && this.#handler !== null) this.#checkDuplicate(this.#handler, peer, peer.duplicate);
+    if (peer.duplicate !== undefined && this.#handler !== null)
+      this.#checkDuplicate(this.#handler, peer, peer.duplicate);
     if (!peer.connected) return;
     if (++peer.connectedTicks === STABLE_TICKS) peer.backoff.reset();
     this.#errorLog.clearExpired(peer);

@@ -5,8 +5,8 @@ import type { ReplicaId } from '../raft/messages.js';
 import { type HostPort, tryParseHostPort } from './address.js';
 import type { Backoff } from './backoff.js';
 import type { PeerCounters } from './network.js';
-import type { TcpConnection } from './tcp-connection.js';
 import type { PeerError } from './peer-error.js';
+import type { TcpConnection } from './tcp-connection.js';
 
 /**
  * A connection from a second process with the id of a connected peer. It waits until the first process proves alive or

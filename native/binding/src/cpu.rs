@@ -14,7 +14,7 @@ pub fn give_way() {
 /// no CPU quota below their number.
 #[napi(catch_unwind)]
 pub fn has_processors_to_spare() -> bool {
-    // respects the cgroup quota
+    // Respects the cgroup quota.
     let usable = thread::available_parallelism().map_or(1, usize::from);
     usable > 1 && usable >= affinity_cpu_count()
 }

@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
 import { validateToken } from '../../../ts/base/token.js';
-import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
+import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/auth/user-table.js';
 import { decodeJoinToken } from '../../../ts/proto/members.js';
-import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
+import { decodeUsersRequest, NO_RIGHTS, prefixToBytes, type UsersRequest } from '../../../ts/proto/users.js';
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
-import { bufferOf, decoder, type Target, hasErrorCode } from '../decoder.js';
+import { bufferOf, decoder, hasErrorCode, type Target } from '../decoder.js';
 import { ID, jsonInTable, jsonOf, textOf, UID } from './helpers.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };

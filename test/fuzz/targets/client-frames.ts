@@ -1,6 +1,6 @@
 // Fuzz targets for the requests that a client sends to a node.
 import assert from 'node:assert/strict';
-import { framePermissions } from '../../../ts/kv/access/frame-permissions.js';
+import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import {
   decodeBackupRequest,
   decodeCompactRequest,
@@ -13,27 +13,32 @@ import {
   decodeBatchSummary,
   decodeCommands,
   decodeSecret,
-  encodeSingleCommand,
   encodeRegisterFrame,
+  encodeSingleCommand,
 } from '../../../ts/proto/command-batch.js';
-import { decodeCloseReadSnapshot, decodeHello, encodeCloseReadSnapshot, encodeHello } from '../../../ts/proto/connection-frames.js';
+import {
+  decodeCloseReadSnapshot,
+  decodeHello,
+  encodeCloseReadSnapshot,
+  encodeHello,
+} from '../../../ts/proto/connection-frames.js';
 import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
-import {
-  decodeBatchKeys,
-  decodeBatchKind,
-  decodeTxnPayloadHeader,
-  decodeLockRequests,
-  emptyWriteSet,
-  encodeLockRequests,
-} from '../../../ts/proto/txn.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
-import { decodeReadSummary, decodeReadKeys, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
+import { decodeReadKeys, decodeReadSummary, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
 import { readI64, readU64, TableReader } from '../../../ts/proto/table-reader.js';
+import {
+  decodeBatchKeys,
+  decodeBatchKind,
+  decodeLockRequests,
+  decodeTxnPayloadHeader,
+  emptyWriteSet,
+  encodeLockRequests,
+} from '../../../ts/proto/txn.js';
 import { decoder, type Target } from '../decoder.js';
 import { A, clientFrame, ID, jsonInTable, jsonOf, M, UID, Z } from './helpers.js';
 
@@ -100,7 +105,12 @@ export const CLIENT_FRAMES: Target = {
   'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
   'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
   'close-view': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
-  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, node: 2, chunkIndex: 3, crossShardSnapshotId: 4 }),
+  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, {
+    backup: 1,
+    node: 2,
+    chunkIndex: 3,
+    crossShardSnapshotId: 4,
+  }),
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), allowsUnsafeNumbers: true },
   'cut-request': {
@@ -112,7 +122,10 @@ export const CLIENT_FRAMES: Target = {
     ),
     encode: jsonOf,
   },
-  cut: { ...jsonInTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
+  cut: {
+    ...jsonInTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }),
+    encode: jsonOf,
+  },
   'members-request': {
     ...jsonInTable(
       decodeMembersRequest,

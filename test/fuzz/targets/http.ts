@@ -2,16 +2,16 @@
 // uWebSockets.js.
 import assert from 'node:assert/strict';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
-import { decodeCursor, encodeCursor, countCursorShards } from '../../../ts/client/watches/cursor.js';
+import { countCursorShards, decodeCursor, encodeCursor } from '../../../ts/client/watch/cursor.js';
+import type { BackendRequest } from '../../../ts/server/backends/backend.js';
 import { parseCredentials } from '../../../ts/server/credentials.js';
-import type { BackendRequest } from '../../../ts/server/fronts/backend.js';
 import { parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
-import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { checkOrigin } from '../../../ts/server/http/origin.js';
-import { percentDecode, Query, parseEtagRevision, splitOnce } from '../../../ts/server/http/parse.js';
+import { parseEtagRevision, percentDecode, Query, splitOnce } from '../../../ts/server/http/parse.js';
+import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
-import { decoder, type Target, hasErrorCode } from '../decoder.js';
-import { A, ID, jsonOf, M, EMPTY, textOf, UID, Z } from './helpers.js';
+import { decoder, hasErrorCode, type Target } from '../decoder.js';
+import { A, EMPTY, ID, jsonOf, M, textOf, UID, Z } from './helpers.js';
 
 const SHARD_CURSOR = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: EMPTY };
 
@@ -55,7 +55,10 @@ export const HTTP: Target = {
     decode(text) {
       const [method, url = '', body = ''] = textOf(text).split(' ');
       const [path, query] = splitOnce(url, '?');
-      return requiredHttpPermissions({ request: { method, path, query } as BackendRequest, body: Buffer.from(body, 'latin1') });
+      return requiredHttpPermissions({
+        request: { method, path, query } as BackendRequest,
+        body: Buffer.from(body, 'latin1'),
+      });
     },
     isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
   },

@@ -2,11 +2,11 @@ import { basename } from 'node:path';
 import { listFiles } from '../../support/sources.js';
 import type { Target } from '../decoder.js';
 import { ACCESS } from './access.js';
-import { ANSWERS } from './answers.js';
 import { CLIENT_FRAMES } from './client-frames.js';
 import { HTTP } from './http.js';
 import { PEERS } from './peers.js';
 import { RESP } from './resp.js';
+import { ANSWERS } from './responses.js';
 import { SETTINGS } from './settings.js';
 
 export const TARGETS: Readonly<Record<string, Target>> = {

@@ -3,20 +3,18 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
 import { IpcChannel } from '../../../ts/embed/shared/ipc-channel.js';
-import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
-import { unpackPieces } from '../../../ts/engine/snapshot-framing.js';
+import { type ControlMessage, decodeControlMessages } from '../../../ts/proto/control-messages.js';
 import { decodeGroupConf, encodeGroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
-import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/control-messages.js';
 import {
   decodeForward,
   decodeRaftFrame,
   encodeForward,
   encodeJoinFrame,
   encodeRaftFrame,
-  stampPeerFrameSequence,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
   readPeerPrefix,
+  stampPeerFrameSequence,
 } from '../../../ts/proto/peer-frames.js';
 import {
   decodePeerHello,
@@ -25,19 +23,21 @@ import {
   encodePeerRefusal,
 } from '../../../ts/proto/peer-hello.js';
 import {
+  decodeSnapshotAck,
   decodeSnapshotChunk,
   decodeSnapshotFrame,
   decodeSnapshotOffer,
-  decodeSnapshotAck,
+  encodeSnapshotAck,
   encodeSnapshotChunk,
   encodeSnapshotOffer,
-  encodeSnapshotAck,
 } from '../../../ts/proto/snapshot-frames.js';
 import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
+import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/batch.js';
+import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
-import { bufferOf, decoder, streamDecoder, type Target, hasErrorCode } from '../decoder.js';
-import { A, afterHeader, ID, jsonOf, M, EMPTY, UID } from './helpers.js';
+import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
+import { A, afterHeader, EMPTY, ID, jsonOf, M, UID } from './helpers.js';
 
 const peerFrame = afterHeader(PEER_PREFIX_BYTES);
 const payload = afterHeader(0);
@@ -45,7 +45,17 @@ const FRAME_BYTES_MAX = 40;
 const TAIL_BYTES = 64;
 const FORWARD = { request: 1, deadlineMs: 2 };
 const OFFER = { transfer: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunks: 6, bytes: 7 };
-const MESSAGE_FIELDS = { from: 1, to: 2, term: 3, session: 4, commit: 5, compactionLimit: 1, round: 6, index: 7, logTerm: 2 };
+const MESSAGE_FIELDS = {
+  from: 1,
+  to: 2,
+  term: 3,
+  session: 4,
+  commit: 5,
+  compactionLimit: 1,
+  round: 6,
+  index: 7,
+  logTerm: 2,
+};
 const APPEND: Message = { ...MESSAGE_FIELDS, type: 'append', entries: [], last: 8 };
 const NON_APPEND_MESSAGES: Message[] = [
   { ...MESSAGE_FIELDS, type: 'vote', isTransfer: true },
@@ -73,7 +83,8 @@ function repairFrames(bytes: Buffer): Buffer {
 
 function readFrames(chunks: readonly Buffer[]): unknown[] {
   const [reader, results] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
-  for (const chunk of chunks) reader.push(chunk, (kind, head, tail) => results.push([kind, head.slice(), tail.slice()]));
+  for (const chunk of chunks)
+    reader.push(chunk, (kind, head, tail) => results.push([kind, head.slice(), tail.slice()]));
   assert.ok(reader.freeSpace().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
   return results;
 }
@@ -90,7 +101,11 @@ function readIpcMessages(chunks: readonly Buffer[]): unknown[] | undefined {
   };
   const results: unknown[] = [];
   const collect = (message: unknown): void => void results.push(message);
-  new IpcChannel(socket as unknown as Socket, { onFrame: collect, onControlMessage: collect, onClose: () => undefined });
+  new IpcChannel(socket as unknown as Socket, {
+    onFrame: collect,
+    onControlMessage: collect,
+    onClose: () => undefined,
+  });
   for (const chunk of chunks) listeners.get('data')?.(chunk);
   return socket.destroyed ? undefined : results;
 }
@@ -101,7 +116,11 @@ async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[
   }
   const [results, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
   for await (const part of unpackPieces(source(), bytes)) results.push(part);
-  assert.equal(4 * results.length + Buffer.concat(results).length, bytes, 'the decoded parts must account for all input bytes');
+  assert.equal(
+    4 * results.length + Buffer.concat(results).length,
+    bytes,
+    'the decoded parts must account for all input bytes',
+  );
   return results;
 }
 
@@ -115,7 +134,11 @@ function encodeBatch({ proposerId, sequence, commands }: Batch): Uint8Array {
 export const PEERS: Target = {
   'peer-stream': decoder({
     samples: [
-      Buffer.concat([encodeForward(PEER_FRAME.forwardRequest, FORWARD, A), A, encodeJoinFrame(PEER_FRAME.joinRequest, M)]),
+      Buffer.concat([
+        encodeForward(PEER_FRAME.forwardRequest, FORWARD, A),
+        A,
+        encodeJoinFrame(PEER_FRAME.joinRequest, M),
+      ]),
     ],
     ...streamDecoder(readFrames),
     decode: (input) => readFrames([repairFrames(input)]),
@@ -127,10 +150,22 @@ export const PEERS: Target = {
   }),
   'peer-hello': peerFrame(decodePeerHello, encodePeerHello, {
     ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, term: 3, frameBytesMax: 4 },
-    ...{ uid: UID, knownUid: UID, incarnation: UID, knownIncarnations: [UID], confirmedIncarnation: UID, isUninitialized: true, isLogDamaged: true },
+    ...{
+      uid: UID,
+      knownUid: UID,
+      incarnation: UID,
+      knownIncarnations: [UID],
+      confirmedIncarnation: UID,
+      isUninitialized: true,
+      isLogDamaged: true,
+    },
     ...{ clientAddress: 'a:1', peerAddress: 'a:2', members: [1, 2], nextId: 3, labels: { zone: 'a' } },
   }),
-  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, { code: 'ERAFT_CONFIG', subjectNode: 1, reason: 'why' }),
+  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, {
+    code: 'ERAFT_CONFIG',
+    subjectNode: 1,
+    reason: 'why',
+  }),
   raft: peerFrame(
     (head) =>
       decodeRaftFrame(head, TAIL_BYTES).map(({ group, message, start, end }) => ({
@@ -161,7 +196,11 @@ export const PEERS: Target = {
     samples: [encodeSnapshotOffer(OFFER)],
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
   },
-  'group-words': { samples: CONTROL_MESSAGES.map((message) => jsonOf([message])), decode: decodeControlMessages, allowsUnsafeNumbers: true },
+  'group-words': {
+    samples: CONTROL_MESSAGES.map((message) => jsonOf([message])),
+    decode: decodeControlMessages,
+    allowsUnsafeNumbers: true,
+  },
   'group-conf': payload(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
     ...initialConf([1]),
     members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
@@ -169,7 +208,11 @@ export const PEERS: Target = {
     parent: 2,
   }),
   'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
-  pipe: { samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')], ...streamDecoder(readIpcMessages), allowsUnsafeNumbers: true },
+  pipe: {
+    samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')],
+    ...streamDecoder(readIpcMessages),
+    allowsUnsafeNumbers: true,
+  },
   'engine-batch': {
     ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, EMPTY, Buffer.from(UID)] }),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),

@@ -1,8 +1,8 @@
 // Fuzz targets for the Redis protocol. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
-import { validatePattern, matchesGlob, literalPrefix } from '../../../ts/redis/glob.js';
-import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
-import { RequestReader } from '../../../ts/redis/request-reader.js';
+import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/server/redis/glob.js';
+import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/server/redis/replies.js';
+import { RequestReader } from '../../../ts/server/redis/request-reader.js';
 import { decoder, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 

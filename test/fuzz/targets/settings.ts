@@ -1,9 +1,9 @@
 // Fuzz targets for operator input: addresses and option values.
 import assert from 'node:assert/strict';
-import { bytes, integer, type OptionType, labels, peers } from '../../../ts/cli/config/option-types.js';
-import { isEndpoint, parseEndpoints } from '../../../ts/client/network/endpoints.js';
+import { bytes, integer, labels, type OptionType, peers } from '../../../ts/cli/config/option-types.js';
+import { isEndpoint, parseEndpoints } from '../../../ts/client/transport/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
-import { type Decoder, decoder, type Target, hasErrorCode } from '../decoder.js';
+import { type Decoder, decoder, hasErrorCode, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 
 /**
@@ -29,7 +29,8 @@ export const SETTINGS: Target = {
   endpoints: decoder({
     samples: ['a.b:1, [::1]:2460'],
     decode: (text) => parseEndpoints(textOf(text)),
-    check: (endpoints) => assert.ok(endpoints.every((endpoint) => isEndpoint(endpoint) && parseHostPort(endpoint).port > 0)),
+    check: (endpoints) =>
+      assert.ok(endpoints.every((endpoint) => isEndpoint(endpoint) && parseHostPort(endpoint).port > 0)),
     isExpectedError: hasErrorCode('ERAFT_CONFIG'),
   }),
   'option-integer': option(integer(0), '1000'),

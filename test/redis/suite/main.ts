@@ -12,7 +12,7 @@ import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../../bench/lib/competitors.js';
 import { Workspace } from '../../../bench/lib/workspace.js';
 import { Store } from '../../../ts/index.js';
-import { COMMANDS } from '../../../ts/redis/dispatch.js';
+import { COMMANDS } from '../../../ts/server/redis/dispatch.js';
 import { freePort } from '../../support/ports.js';
 import { readText } from '../../support/sources.js';
 import { DIFFERENCES } from './differences.js';
@@ -25,7 +25,8 @@ const EXCLUDED_TAGS = '-needs:debug -needs:repl -needs:save -needs:config-maxmem
 function debianMirror(): string {
   const args = ['indextargets', '--no-release-info', '--format', '$(REPO_URI) $(RELEASE) $(COMPONENT)'];
   const [, found] = /^(\S+) bookworm main$/m.exec(execFileSync('apt-get', args, { encoding: 'utf8' })) ?? [];
-  if (found === undefined) throw new Error('apt has no Debian 12 mirror configured. Pass --source with a directory of Redis 7.0 sources');
+  if (found === undefined)
+    throw new Error('apt has no Debian 12 mirror configured. Pass --source with a directory of Redis 7.0 sources');
   return found;
 }
 
@@ -55,8 +56,12 @@ function prepare(source: string, directory: string): void {
   };
   edit('support/server.tcl', 'r function flush', '');
   edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // Skip the second pass, which uses FUNCTION.
-  const supportedCommands = new Set([...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]));
-  const redisCommands = readdirSync(join(source, 'src/commands')).map((file) => file.replace('.json', '').replace('-', ' '));
+  const supportedCommands = new Set(
+    [...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]),
+  );
+  const redisCommands = readdirSync(join(source, 'src/commands')).map((file) =>
+    file.replace('.json', '').replace('-', ' '),
+  );
   const differences = Object.values(DIFFERENCES)
     .flat()
     .map((name) => `{${name}}`);
@@ -77,7 +82,11 @@ try {
   for (const unit of UNITS) {
     const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
     const options = { cwd: workspace.dir, env: { ...process.env, TERM: 'dumb' } };
-    const runner = workspace.start('tclsh', ['tests/test_helper.tcl', ...flags.split(' '), '--tags', EXCLUDED_TAGS], options);
+    const runner = workspace.start(
+      'tclsh',
+      ['tests/test_helper.tcl', ...flags.split(' '), '--tags', EXCLUDED_TAGS],
+      options,
+    );
     const hasFailed = (await runner.exited) !== 0;
     const [ok, err, skip, ignore] = ['ok', 'err', 'skip', 'ignore'].map(
       (kind) => runner.stdout.split(`\n[${kind}]`).length - 1,

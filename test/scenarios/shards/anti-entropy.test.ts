@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../ts/client/local-transport.js';
-import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/control-messages.js';
+import { type ControlMessage, decodeControlMessages } from '../../../ts/proto/control-messages.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { goldenFile } from '../../support/golden.js';
@@ -89,7 +89,8 @@ test('a node learns of the shards that were created while it waited for its reco
   await store.start(rolledBack);
   await store.runUntil(() => problem() !== '', 'the node to detect the rollback');
   const { shards } = await store.fetchShards();
-  const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean => !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
+  const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean =>
+    !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
   const starts = shards.filter(hasQuorum).map(({ start }) => Buffer.from(start).toString() || '0');
   assert.notEqual(starts.length, 0);
   for (const digit of starts) await store.runUntilDone(cluster.split(`${digit}5`));
@@ -100,7 +101,12 @@ test('a node learns of the shards that were created while it waited for its reco
   // An in-process client, as used by `Store` and the HTTP API on that node.
   const clock = new ProcessClock(sim.time);
   const kv = new KeyValueClient({
-    ...{ transport: new LocalTransport(sim.kvNode(rolledBack).service), clock, keepAliveClock: clock, random: sim.random },
+    ...{
+      transport: new LocalTransport(sim.kvNode(rolledBack).service),
+      clock,
+      keepAliveClock: clock,
+      random: sim.random,
+    },
     ...{ timeoutMs: 60_000, queueCommandsMax: 1_000, queueBytesMax: 1_000_000 },
   });
   for (const digit of '0369') for (const key of [`${digit}1`, `${digit}7`]) await store.runUntilDone(kv.put(key, 'x'));
@@ -111,7 +117,10 @@ test('after half of all control messages are lost, the shard maps converge and n
   const { sim, cluster } = store;
   const { hub, random } = sim;
   const isControlFrame = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
-  hub.faultModel = (_from, _to, frame) => ({ delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3], inOrder: true });
+  hub.faultModel = (_from, _to, frame) => ({
+    delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3],
+    inOrder: true,
+  });
   for (const key of ['1', '2', '4', '5', '7', '8']) await store.runUntilDone(cluster.split(key));
   for (const id of sim.ids) {
     await store.crash(id);
@@ -131,7 +140,9 @@ test('after half of all control messages are lost, the shard maps converge and n
     if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
   await store.runFor(20_000);
-  const sums = messages.map((message) => (message.type === 'known' && message.sums.length === 1 ? message.sums[0] : message));
+  const sums = messages.map((message) =>
+    message.type === 'known' && message.sums.length === 1 ? message.sums[0] : message,
+  );
   assert.equal(typeof sums[0], 'number');
   assert.deepEqual([...new Set(sums)], [sums[0]]);
 });

@@ -152,7 +152,9 @@ test('a hot shard splits at the median of its load, once a node is available to 
   await store.runUntilDone(store.cluster.setSplitLimits({ load: 750 }));
   await fill(store, 'cold/', 0.5);
   const call = (i: number) =>
-    i % 2 === 0 ? store.client.put(`hot/a${store.randomInt(100)}`, 'v') : store.client.get(`hot/b${store.randomInt(100)}`);
+    i % 2 === 0
+      ? store.client.put(`hot/a${store.randomInt(100)}`, 'v')
+      : store.client.get(`hot/b${store.randomInt(100)}`);
   await load(store, 2 * SPLIT_AFTER_MS, call);
   assertGolden('too few nodes', await splitWarnings(store));
   await store.addNode();

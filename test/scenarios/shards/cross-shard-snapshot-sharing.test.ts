@@ -4,13 +4,23 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeBackupRequest } from '../../../ts/proto/backup-frames.js';
 import { FRAME } from '../../../ts/proto/frame.js';
+import {
+  delaySnapshotStep,
+  getManyValues,
+  localClientOn,
+  openThreeShards,
+  repeatUntilStopped,
+  SHARD_KEYS,
+  scanValues,
+} from '../../support/simulated/cross-shard-snapshots.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { localClientOn, delaySnapshotStep, getManyValues, repeatUntilStopped, scanValues, SHARD_KEYS, openThreeShards } from '../../support/simulated/cross-shard-snapshots.js';
 
 test('a getMany that finishes does not release the cross-shard snapshot that it shares with a scan', async () => {
   await using store = await openThreeShards(5501);
   const kv = localClientOn(store, 1);
-  const loops = [...SHARD_KEYS, ...SHARD_KEYS].map((key) => repeatUntilStopped(store, () => store.textKv.increment(key)));
+  const loops = [...SHARD_KEYS, ...SHARD_KEYS].map((key) =>
+    repeatUntilStopped(store, () => store.textKv.increment(key)),
+  );
   loops.push(repeatUntilStopped(store, () => getManyValues(kv)));
   const scans = Array.from({ length: 6 }, () => kv.scan({ snapshot: true, pageBytes: 1 })[Symbol.asyncIterator]());
   for (const [i, scan] of scans.entries()) {
@@ -39,7 +49,9 @@ test('nodes at their limit of concurrent backups still send their shards to each
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
   for (let backup = 1; backup <= 16; backup++)
-    store.sim.kvNode(1 + (backup % 2)).service.handle(encodeBackupRequest({ backup, node: 0, chunkIndex: 0 }), connection);
+    store.sim
+      .kvNode(1 + (backup % 2))
+      .service.handle(encodeBackupRequest({ backup, node: 0, chunkIndex: 0 }), connection);
   await store.runUntil(() => responseKinds.length === 16, 'the first part of each backup');
   assert.deepEqual(responseKinds, Array(16).fill(FRAME.backupChunk));
 });
@@ -65,7 +77,9 @@ test('a node takes cross-shard snapshots at a higher rate when no other node tak
   await using store = await ShardedHarness.open({ seed: 5506, nodes: 5 });
   const snapshotsPerNode = async (...nodes: number[]): Promise<number> => {
     let snapshots = 0;
-    const loops = nodes.map((node) => repeatUntilStopped(store, () => scanValues(localClientOn(store, node)).then(() => snapshots++)));
+    const loops = nodes.map((node) =>
+      repeatUntilStopped(store, () => scanValues(localClientOn(store, node)).then(() => snapshots++)),
+    );
     await store.runFor(3_000);
     for (const stop of loops) await stop();
     return snapshots / nodes.length;

@@ -2,35 +2,36 @@
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
-import { replicaOnNode } from '../../../ts/host/shards/shard-members.js';
-import { PIN_TIMEOUT_MS } from '../../../ts/kv/cuts/participant.js';
+import { PIN_TIMEOUT_MS } from '../../../ts/kv/cross-shard-snapshot/participant.js';
+import { replicaOnNode } from '../../../ts/multiraft/shards/shard-members.js';
 import { encodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { readBackupEntries } from '../../simulation/backup-file.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
+import {
+  assertPointInTime,
+  backupValues,
+  countReadSnapshots,
+  countSnapshotSteps,
+  delaySnapshotStep,
+  getManyValues,
+  incrementInOrder,
+  localClientOn,
+  openThreeShards,
+  repeatUntilStopped,
+  SHARD_KEYS,
+  scanValues,
+} from '../../support/simulated/cross-shard-snapshots.js';
 import { errorCodeOrKind } from '../../support/simulated/frames.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { replicaOn } from '../../support/simulated/shards.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
-import {
-  localClientOn,
-  backupValues,
-  assertPointInTime,
-  incrementInOrder,
-  countSnapshotSteps,
-  delaySnapshotStep,
-  getManyValues,
-  repeatUntilStopped,
-  scanValues,
-  SHARD_KEYS,
-  openThreeShards,
-  countReadSnapshots,
-} from '../../support/simulated/cross-shard-snapshots.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const nthShardId = async (store: ShardedHarness, n: number): Promise<number> => (await store.fetchShards()).shards[n - 1]?.id ?? 0;
+const nthShardId = async (store: ShardedHarness, n: number): Promise<number> =>
+  (await store.fetchShards()).shards[n - 1]?.id ?? 0;
 
 /** Drops all Raft messages to and from `node`. Other messages are delivered. */
 function dropRaftMessages({ sim }: ShardedHarness, node: number): void {
@@ -192,7 +193,10 @@ test('when a node is partitioned while it takes a cross-shard snapshot, writes r
 test('a cross-shard snapshot step sent by a client is rejected', async () => {
   await using store = await openThreeShards(1916);
   const group = await nthShardId(store, 1);
-  const frame = encodeCrossShardSnapshotRequest({ type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
+  const frame = encodeCrossShardSnapshotRequest(
+    { type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] },
+    group,
+  );
   for (const node of [1, 2])
     assert.equal(errorCodeOrKind(new FrameClient(store.sim).call(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });
@@ -215,7 +219,9 @@ test('a snapshot scan of an unavailable shard names it in the error, and does no
 test('a cross-shard snapshot is unaffected by later splits, moves and expiry, and excludes keys that expired before it', async () => {
   await using store = await openThreeShards(1918, { nodes: 4 });
   const { textKv, cluster } = store;
-  await store.runUntilDone(Promise.all([textKv.put('3a', 'over', { ttlMs: 20 }), textKv.put('3b', 'lives', { ttlMs: 900 })]));
+  await store.runUntilDone(
+    Promise.all([textKv.put('3a', 'over', { ttlMs: 20 }), textKv.put('3b', 'lives', { ttlMs: 900 })]),
+  );
   await store.runFor(20);
   const readRemaining = await startScan(store, localClientOn(store, 1));
   const backup = store.sim.kvNode(1).service.backup(() => true);
@@ -253,10 +259,10 @@ test('a snapshot of 100 shards counts as one read snapshot, and one client canno
   const kv = localClientOn(store, 1);
   const openScans = [await startScan(store, kv), await startScan(store, kv)];
   await assert.rejects(store.runUntilDone(scanValues(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
-  assert.deepEqual(await store.runUntilDone(scanValues(localClientOn(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })), [
-    keys[49],
-    keys[48],
-  ]);
+  assert.deepEqual(
+    await store.runUntilDone(scanValues(localClientOn(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })),
+    [keys[49], keys[48]],
+  );
   assert.deepEqual(await store.runUntilDone(backupValues(store)), keys);
   assert.deepEqual(await store.runUntilDone(getManyValues(kv, keys)), keys);
   for (const readRemaining of openScans) assert.deepEqual(await readRemaining(), keys.slice(1));

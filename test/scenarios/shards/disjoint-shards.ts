@@ -27,16 +27,23 @@ export const isTxnStep =
   (_, frame) =>
     frame[0] === FRAME.write && frame[WRITE_FRAME_HEADERS_OFFSET] === kind;
 
-export const isParticipantResponse: FrameMatcher = (from, frame) => frame[0] === FRAME.writeReply && PARTICIPANT.nodes.includes(from);
+export const isParticipantResponse: FrameMatcher = (from, frame) =>
+  frame[0] === FRAME.writeReply && PARTICIPANT.nodes.includes(from);
 
 /**
  * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of
  * `delays`, after that many milliseconds. Returns a function that counts the matching frames sent so far.
  */
-export function delayMessages({ sim }: ShardedHarness, matchers: readonly FrameMatcher[], delays: number[], times = 1): () => number {
+export function delayMessages(
+  { sim }: ShardedHarness,
+  matchers: readonly FrameMatcher[],
+  delays: number[],
+  times = 1,
+): () => number {
   let count = 0;
   sim.hub.faultModel = (from, _to, frame) => {
-    const isMatch = !isRaftFrame(frame) && matchers.some((matches) => matches(from, frame.subarray(FORWARDED_FRAME_OFFSET)));
+    const isMatch =
+      !isRaftFrame(frame) && matchers.some((matches) => matches(from, frame.subarray(FORWARDED_FRAME_OFFSET)));
     return isMatch && count++ < times ? { delays, inOrder: false } : { delays: [0.3], inOrder: true };
   };
   return () => count;

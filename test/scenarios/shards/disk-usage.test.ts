@@ -33,7 +33,10 @@ test('Challenge1Delete: after repeated moves, the cluster stores about three cop
     const { nodes: replicas } = await store.runUntilDone(store.client.status());
     const bytes = replicas.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
     const expectedBytes = REPLICAS * ALL_KEYS.length * VALUE_BYTES;
-    assert.ok(bytes > 0.9 * expectedBytes && bytes < 1.5 * expectedBytes, `${bytes} bytes stored, expected about ${expectedBytes}`);
+    assert.ok(
+      bytes > 0.9 * expectedBytes && bytes < 1.5 * expectedBytes,
+      `${bytes} bytes stored, expected about ${expectedBytes}`,
+    );
   }
   await checker.check();
 });

@@ -2,18 +2,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
-import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import {
-  localClientOn,
   assertPointInTime,
-  incrementInOrder,
+  countReadSnapshots,
   countSnapshotSteps,
   getManyValues,
+  incrementInOrder,
+  localClientOn,
+  openThreeShards,
   repeatUntilStopped,
   SHARD_KEYS,
-  openThreeShards,
-  countReadSnapshots,
 } from '../../support/simulated/cross-shard-snapshots.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 /** Runs a getMany whose per-shard reads are delivered one at a time. `before[i]` runs before read `i`. */
 async function interleavedGetMany(store: ShardedHarness, keys: string[], before: (() => Promise<unknown>)[]) {
@@ -46,7 +46,11 @@ for (const isAbsent of [false, true]) {
       await textKv.put(to, 'token');
       await (isAbsent ? textKv.delete(from) : textKv.put(from, '0'));
     };
-    const values = await interleavedGetMany(store, ['1', '2'], [moveToken('1', '2'), moveToken('2', '1'), moveToken('1', '2'), moveToken('2', '1')]);
+    const values = await interleavedGetMany(
+      store,
+      ['1', '2'],
+      [moveToken('1', '2'), moveToken('2', '1'), moveToken('1', '2'), moveToken('2', '1')],
+    );
     assert.ok(values.includes('token'), `${values}`);
   });
 }
@@ -54,10 +58,18 @@ for (const isAbsent of [false, true]) {
 test('getMany of unchanged or missing keys on busy shards needs no cross-shard snapshot, and keeps the key order', async () => {
   await using store = await openThreeShards(1902);
   const snapshotCount = countSnapshotSteps(store, 'drain');
-  const writers = [...'123123'].map((shard) => repeatUntilStopped(store, () => store.textKv.put(`${shard}/${store.randomInt(99)}`, '')));
+  const writers = [...'123123'].map((shard) =>
+    repeatUntilStopped(store, () => store.textKv.put(`${shard}/${store.randomInt(99)}`, '')),
+  );
   for (const kv of [store.textKv, localClientOn(store, 2)]) {
     for (let i = 0; i < 10; i++)
-      assert.deepEqual(await store.runUntilDone(getManyValues(kv, ['3', '1x', '1', '2x', '3'])), ['0', undefined, '0', undefined, '0']);
+      assert.deepEqual(await store.runUntilDone(getManyValues(kv, ['3', '1x', '1', '2x', '3'])), [
+        '0',
+        undefined,
+        '0',
+        undefined,
+        '0',
+      ]);
   }
   for (const stop of writers) await stop();
   assert.equal(snapshotCount(), 0);
@@ -83,14 +95,18 @@ test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and
   await using store = await openThreeShards(1903);
   const snapshotCount = countSnapshotSteps(store, 'drain');
   const hotKeys = ['1h', '2h', '3h'];
-  const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) => repeatUntilStopped(store, () => store.textKv.increment(key)));
+  const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) =>
+    repeatUntilStopped(store, () => store.textKv.increment(key)),
+  );
   const stopBaselineWriter = repeatUntilStopped(store, () => incrementInOrder(store.textKv));
   await store.runFor(300);
   const baselineWrites = await stopBaselineWriter();
   const stopConcurrentWriter = repeatUntilStopped(store, () => incrementInOrder(store.textKv));
   const clients = store.sim.ids.map((node) => localClientOn(store, node));
   const readers = Array.from({ length: 1_000 }, (_, i) =>
-    repeatUntilStopped(store, () => getManyValues(clients[i % 3] ?? store.textKv, [...SHARD_KEYS, ...hotKeys]).then(assertPointInTime)),
+    repeatUntilStopped(store, () =>
+      getManyValues(clients[i % 3] ?? store.textKv, [...SHARD_KEYS, ...hotKeys]).then(assertPointInTime),
+    ),
   );
   await store.runFor(300);
   const [concurrentWrites = 0, ...reads] = await Promise.all([stopConcurrentWriter, ...readers].map((stop) => stop()));

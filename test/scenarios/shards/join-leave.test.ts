@@ -6,8 +6,8 @@ import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { SMALL_LOG } from './small-log.js';
 import { AppendChecker } from './append-checker.js';
+import { SMALL_LOG } from './small-log.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
@@ -38,7 +38,9 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
   await checker.checkAndAppend();
   await store.runFor(1_000);
   const remaining = [3, 4, 5, 6];
-  const compacted = remaining.flatMap((id) => store.sim.node(id).multiRaft?.groups ?? []).filter(({ raft }) => raft.firstIndex > 1);
+  const compacted = remaining
+    .flatMap((id) => store.sim.node(id).multiRaft?.groups ?? [])
+    .filter(({ raft }) => raft.firstIndex > 1);
   assert.ok(compacted.length > 10, `only ${compacted.length} logs were compacted`);
   await store.crash(...remaining);
   await store.start(...remaining);
@@ -54,7 +56,9 @@ test('a node that joins at the address of a crashed learner does not evict it wh
   await store.crash(learner);
   await store.runFor(2_000);
   const joinAs = async (uid: string): Promise<number[]> => {
-    const { nodes } = await store.runUntilDone(store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }));
+    const { nodes } = await store.runUntilDone(
+      store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }),
+    );
     return nodes.map(({ id }) => id);
   };
   assert.deepEqual(await joinAs('a'), [1, 2, 3, 4, 5]);
@@ -80,7 +84,10 @@ test('releasing a placement override cancels a move to a crashed node', async ()
   const { id, nodes } = (await store.fetchShards()).shards[0] ?? assert.fail();
   const crashedNode = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
   const moving = store.cluster.move(id, [crashedNode, ...nodes.slice(1)], { timeoutMs: 4_000 });
-  await store.runUntil(() => store.sim.node(crashedNode).multiRaft?.shardMap.find(id)?.learners.length === 1, 'the move to start');
+  await store.runUntil(
+    () => store.sim.node(crashedNode).multiRaft?.shardMap.find(id)?.learners.length === 1,
+    'the move to start',
+  );
   await store.crash(crashedNode);
   await assert.rejects(store.runUntilDone(moving));
   assert.deepEqual((await store.fetchShards()).shards[0]?.learners, [crashedNode]);

@@ -5,7 +5,14 @@ import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { openDisjointShards, COORDINATOR, delayMessages, PARTICIPANT, moveShard, isTxnStep } from './disjoint-shards.js';
+import {
+  COORDINATOR,
+  delayMessages,
+  isTxnStep,
+  moveShard,
+  openDisjointShards,
+  PARTICIPANT,
+} from './disjoint-shards.js';
 
 type TextClient = ShardedHarness['textKv'];
 
@@ -97,7 +104,10 @@ test('a deleteRange that includes a locked key blocks only the keys in its range
   await store.start(...COORDINATOR.nodes);
   assert.equal((await store.runUntilDone(deleted)).count, 1);
   await store.runUntilDone(laterPut);
-  assert.deepEqual([await store.runUntilDone(kv.get('1')), await store.runUntilDone(kv.get('1a'))], [undefined, 'later']);
+  assert.deepEqual(
+    [await store.runUntilDone(kv.get('1')), await store.runUntilDone(kv.get('1a'))],
+    [undefined, 'later'],
+  );
 });
 
 test('a lock() call on a key that a transaction has locked blocks no other key', async () => {

@@ -2,15 +2,20 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { SMALL_LOG } from './small-log.js';
 import { AppendChecker } from './append-checker.js';
+import { SMALL_LOG } from './small-log.js';
 
 /** Waits until the node has replicas of exactly the shards that are assigned to it. */
 async function waitForAssignedReplicas(store: ShardedHarness, node: number): Promise<void> {
   const { shards } = await store.waitForStablePlacement();
   const assigned = shards.filter(({ nodes }) => nodes.includes(node)).map(({ id }) => id);
-  const localShards = (): number[] => (store.sim.node(node).multiRaft?.groups ?? []).map(({ id }) => id).filter((id) => id > 1);
-  await store.runUntil(() => String(localShards().sort()) === String(assigned.sort()), `node ${node} to have shards ${assigned}`, 20_000);
+  const localShards = (): number[] =>
+    (store.sim.node(node).multiRaft?.groups ?? []).map(({ id }) => id).filter((id) => id > 1);
+  await store.runUntil(
+    () => String(localShards().sort()) === String(assigned.sort()),
+    `node ${node} to have shards ${assigned}`,
+    20_000,
+  );
 }
 
 test('MissChange: a node that missed several placement changes converges to its assigned replicas after a restart', async () => {

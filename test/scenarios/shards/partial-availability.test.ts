@@ -23,7 +23,10 @@ async function placeInTwoHalves(store: ShardedHarness): Promise<readonly number[
 test('Challenge2Unaffected: moves that are blocked by a lost quorum do not delay requests to other shards', async () => {
   await using store = await ShardedHarness.open({ seed: 4501, nodes: 7 });
   const ids = await placeInTwoHalves(store);
-  const [unavailable, available] = [new AppendChecker(store, UNAVAILABLE_KEYS), new AppendChecker(store, AVAILABLE_KEYS)];
+  const [unavailable, available] = [
+    new AppendChecker(store, UNAVAILABLE_KEYS),
+    new AppendChecker(store, AVAILABLE_KEYS),
+  ];
   await unavailable.append();
   await store.crash(1, 2);
   const moves = ids.slice(0, 3).map((id) => store.cluster.move(id, [4, 5, 6], options));
@@ -40,7 +43,10 @@ test('Challenge2Unaffected: moves that are blocked by a lost quorum do not delay
 test('Challenge2Partial: shards with a quorum finish their moves and are served while other moves are blocked', async () => {
   await using store = await ShardedHarness.open({ seed: 4502, nodes: 9 });
   const ids = await placeInTwoHalves(store);
-  const [unavailable, available] = [new AppendChecker(store, UNAVAILABLE_KEYS), new AppendChecker(store, AVAILABLE_KEYS)];
+  const [unavailable, available] = [
+    new AppendChecker(store, UNAVAILABLE_KEYS),
+    new AppendChecker(store, AVAILABLE_KEYS),
+  ];
   await unavailable.append();
   await available.append();
   await store.crash(1, 2);

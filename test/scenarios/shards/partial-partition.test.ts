@@ -15,7 +15,8 @@ function leaderships({ sim }: ShardedHarness): string[] {
   return descriptions.sort();
 }
 
-const leadersOf = (store: ShardedHarness): Set<number> => new Set(leaderships(store).map((text) => Number(text.at(-1))));
+const leadersOf = (store: ShardedHarness): Set<number> =>
+  new Set(leaderships(store).map((text) => Number(text.at(-1))));
 
 function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): void {
   hub.partitionOneWay(a, b);

@@ -50,7 +50,11 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
   const after = await store.waitForStablePlacement();
   assertBalanced(after, [1, 3, 4, 5]);
   const removedReplicaCount = [...nodesByShard(before).values()].filter((nodes) => nodes.includes(2)).length;
-  assert.equal(newReplicaNodes(before, after).length, removedReplicaCount, 'only the replicas of the removed node may move');
+  assert.equal(
+    newReplicaNodes(before, after).length,
+    removedReplicaCount,
+    'only the replicas of the removed node may move',
+  );
 });
 
 test('TestBasic, historical queries: past configurations can be queried while any one node is down', async () => {
@@ -72,7 +76,11 @@ test('TestBasic, historical queries: past configurations can be queried while an
     await store.crash(crashedNode);
     for (const configuration of configurations) {
       const shards = configuration.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
-      assert.deepEqual(await store.fetchShards(configuration.number), { number: configuration.number, shards }, `while node ${crashedNode} is down`);
+      assert.deepEqual(
+        await store.fetchShards(configuration.number),
+        { number: configuration.number, shards },
+        `while node ${crashedNode} is down`,
+      );
     }
     await store.start(crashedNode);
   }
@@ -119,7 +127,9 @@ test('TestMulti: replicas are balanced after several nodes join at once, and aft
   await using store = await ShardedHarness.open({ seed: 4105, nodes: 3 });
   for (let i = 0; i < 4; i++) await store.addNode();
   assertBalanced(await store.waitForStablePlacement(), [1, 2, 3, 4, 5, 6, 7]);
-  await store.runUntilDone(Promise.all([1, 3, 6].map((id) => store.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS }))));
+  await store.runUntilDone(
+    Promise.all([1, 3, 6].map((id) => store.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS }))),
+  );
   assertBalanced(await store.waitForStablePlacement(), [2, 4, 5, 7]);
 });
 

@@ -116,7 +116,10 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     await store.runUntilDone(store.cluster.move(fixture.group, others));
     sim.hub.heal();
     sim.node(oldLeader).resume();
-    await store.runUntil(() => sim.node(oldLeader).multiRaft?.find(fixture.group) === undefined, 'the replica to be removed');
+    await store.runUntil(
+      () => sim.node(oldLeader).multiRaft?.find(fixture.group) === undefined,
+      'the replica to be removed',
+    );
     reader.room = 'any';
     await store.runUntil(() => reader.responses.has(request), 'a response');
     assertNotLeader(reader.responses.get(request));

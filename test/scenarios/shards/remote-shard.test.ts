@@ -21,7 +21,8 @@ async function shardPlacements(store: ShardedHarness): Promise<[ShardPlacement, 
   });
   assert.ok(first !== undefined);
   // A replica that missed its removal is deleted only after it campaigns.
-  const hasNoStaleReplicas = ({ id, nonMembers }: ShardPlacement): boolean => nonMembers.every((node) => !replicaOn(store.sim, node, id));
+  const hasNoStaleReplicas = ({ id, nonMembers }: ShardPlacement): boolean =>
+    nonMembers.every((node) => !replicaOn(store.sim, node, id));
   await store.runUntil(() => [first, ...others].every(hasNoStaleReplicas), 'removed replicas to be deleted');
   return [first, ...others];
 }
@@ -54,7 +55,10 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
     client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
   await store.runFor(1_000);
-  assert.ok(maxRejectedSends > 0 && maxRejectedSends < 100, `${maxRejectedSends} rejected forwarding attempts at one instant`);
+  assert.ok(
+    maxRejectedSends > 0 && maxRejectedSends < 100,
+    `${maxRejectedSends} rejected forwarding attempts at one instant`,
+  );
   await store.runUntilDone(textKv.put('5', 'another shard'));
   await store.runUntil(() => writes.every((write) => client.responses.has(write)), 'all responses', 60_000);
   assert.deepEqual(new Set(writes.map((write) => client.responses.get(write)?.kind)), new Set(['written']));

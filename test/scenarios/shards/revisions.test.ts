@@ -13,7 +13,10 @@ test('a stale read with a minRevision from a busier shard returns the latest wri
   for (let i = 0; i < 20; i++) minRevision = (await store.runUntilDone(store.textKv.put('1', 'busy'))).revision;
   for (const node of store.sim.ids) {
     await store.runUntilDone(store.textKv.put('7', `for ${node}`));
-    const response = new FrameClient(store.sim).call(node, withGroup(idleShard, readFrame(['7'], { stale: true, minRevision })));
+    const response = new FrameClient(store.sim).call(
+      node,
+      withGroup(idleShard, readFrame(['7'], { stale: true, minRevision })),
+    );
     assert.deepEqual(response.kind === 'values' ? response.values : response, [`for ${node}`]);
   }
 });

@@ -6,7 +6,14 @@ import { blockedTransactionWarnings } from '../../../ts/doctor/shard-messages.js
 import { COMMAND } from '../../../ts/proto/command-batch.js';
 import { goldenFile } from '../../support/golden.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { openDisjointShards, COORDINATOR, delayMessages, waitForNoTransactions, shardOf, isTxnStep } from './disjoint-shards.js';
+import {
+  COORDINATOR,
+  delayMessages,
+  isTxnStep,
+  openDisjointShards,
+  shardOf,
+  waitForNoTransactions,
+} from './disjoint-shards.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

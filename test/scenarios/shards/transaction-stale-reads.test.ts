@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
-import { openDisjointShards, delayMessages, isTxnStep } from './disjoint-shards.js';
+import { delayMessages, isTxnStep, openDisjointShards } from './disjoint-shards.js';
 
 const STALE = { consistency: 'stale' } as const;
 /** Two values of this size do not fit in one chunk of a write set. */
@@ -12,7 +12,8 @@ const LARGE_VALUE_BYTES = 600_000;
 
 function delayLaterResolveSteps(store: ShardedHarness): void {
   let resolveCount = 0;
-  const isLater = (from: number, frame: Uint8Array): boolean => isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
+  const isLater = (from: number, frame: Uint8Array): boolean =>
+    isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
   delayMessages(store, [isLater], [300], Number.POSITIVE_INFINITY);
 }
 
@@ -26,14 +27,18 @@ function readFirstLetters(store: ShardedHarness): Promise<string[]> {
     for await (const { value } of store.textKv.scan({ lt: '5', snapshot: true, ...STALE })) letters += value[0];
     return letters;
   };
-  const viaGetMany = store.textKv.getMany(['1', '3'], STALE).then((entries) => entries.map((entry) => entry?.value[0]).join(''));
+  const viaGetMany = store.textKv
+    .getMany(['1', '3'], STALE)
+    .then((entries) => entries.map((entry) => entry?.value[0]).join(''));
   return store.runUntilDone(Promise.all([viaGetMany, scan()]));
 }
 
 test('a stale getMany or snapshot scan does not show a partially resolved transaction', async () => {
   await using store = await openDisjointShards(5401);
   delayLaterResolveSteps(store);
-  await store.runUntilDone(store.textKv.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE_VALUE_BYTES) }))));
+  await store.runUntilDone(
+    store.textKv.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE_VALUE_BYTES) }))),
+  );
   await store.runFor(150);
   assert.deepEqual(await readFirstLetters(store), ['nn', 'nn']);
 });
@@ -43,7 +48,8 @@ test('a stale getMany or snapshot scan does not show a transaction without an ea
   delayMessages(store, [isTxnStep(COMMAND.resolve)], [300]);
   await store.runUntilDone(store.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   assert.ok(
-    (await store.runUntilDone(store.textKv.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] }))).ok,
+    (await store.runUntilDone(store.textKv.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] })))
+      .ok,
   );
   await store.runFor(150);
   assert.deepEqual(await readFirstLetters(store), ['ab', 'ab']);

@@ -2,13 +2,23 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { FIRST_SHARD } from '../../../ts/cluster/shard-map-cache.js';
+import { FIRST_SHARD } from '../../../ts/placement/shard-map-cache.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
 import { encodeLockRequests } from '../../../ts/proto/txn.js';
 import type { Store } from '../../simulation/workload.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
-import { isParticipantResponse, openDisjointShards, COORDINATOR, delayMessages, waitForNoTransactions, PARTICIPANT, moveShard, shardOf, isTxnStep } from './disjoint-shards.js';
+import {
+  COORDINATOR,
+  delayMessages,
+  isParticipantResponse,
+  isTxnStep,
+  moveShard,
+  openDisjointShards,
+  PARTICIPANT,
+  shardOf,
+  waitForNoTransactions,
+} from './disjoint-shards.js';
 
 const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(
@@ -54,7 +64,11 @@ test('all keys of a transaction get one revision, higher than their earlier revi
 test('a read set that arrives after its participant requested an abort is not used', async () => {
   await using store = await openDisjointShards(5203);
   const other = await connectClient(store);
-  const delayedCount = delayMessages(store, [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150], [800]);
+  const delayedCount = delayMessages(
+    store,
+    [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150],
+    [800],
+  );
   const delayedTransaction = incrementAll(store.textKv, '17');
   await store.runUntil(() => delayedCount() > 0, 'the prepare response');
   await store.runUntilDone(Promise.all([delayedTransaction, other.increment('1', 10)]));
@@ -183,6 +197,9 @@ test('a transaction succeeds when its read set and write set span many log entri
 
 test('a prepare step sent by a client is rejected', async () => {
   await using store = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
-  const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', { value: encodeLockRequests(['1'], () => true), number: 99 });
+  const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', {
+    value: encodeLockRequests(['1'], () => true),
+    number: 99,
+  });
   assert.equal(new FrameClient(store.sim).call(1, prepareFrame).kind, 'error');
 });

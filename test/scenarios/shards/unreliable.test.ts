@@ -40,7 +40,8 @@ for (const seed of seeds(4411)) {
 }
 
 for (const seed of seeds(4421)) {
-  const title = 'Unreliable3: ten clients on random keys see a linearizable history under membership changes and message loss';
+  const title =
+    'Unreliable3: ten clients on random keys see a linearizable history under membership changes and message loss';
   seededTest(title, seed, async () => {
     await using store = await ShardedHarness.open({ seed, nodes: 3 });
     const clients = [store.textKv];

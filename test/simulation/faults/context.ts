@@ -1,11 +1,11 @@
-import type { Prng } from '../../../ts/simulation/prng.js';
 import type { NetworkFaults } from '../../../ts/simulation/network-faults.js';
-import type { FaultBudget } from '../fault-budget.js';
+import type { Prng } from '../../../ts/simulation/prng.js';
 import type { ClientNetwork } from '../client-network.js';
 import type { Cluster } from '../cluster.js';
 import type { InjectedFault } from '../expected-failures.js';
-import type { RunOptions } from '../options.js';
+import type { FaultBudget } from '../fault-budget.js';
 import type { SimulatedNode } from '../node.js';
+import type { RunOptions } from '../options.js';
 
 /** Something that happened in a run, for tests that check what a run covers. */
 export interface RunEvent {

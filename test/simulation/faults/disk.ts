@@ -1,7 +1,7 @@
 // Faults of a node's disk.
 import type { DiskFault } from '../../../ts/storage/index.js';
 import type { SimulatedNode } from '../node.js';
-import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
 /**
  * A fault hits one of this many upcoming disk operations. A WAL frame takes two operations, and a new segment dozens.
@@ -71,7 +71,10 @@ export const fullDisk: Fault = (sim) => {
 
 export const powerLoss: Fault = (sim) => failUpcomingOperation(sim, 'power-loss');
 
-function pickDiskToLose(sim: SimulationContext, isEligible = (node: SimulatedNode) => sim.faultBudget.canLoseDisk(node)): SimulatedNode | null {
+function pickDiskToLose(
+  sim: SimulationContext,
+  isEligible = (node: SimulatedNode) => sim.faultBudget.canLoseDisk(node),
+): SimulatedNode | null {
   const candidates = sim.nodes.filter(isEligible);
   return candidates.length === 0 || sim.prng.chance(0.7) ? null : sim.prng.pick(candidates);
 }
@@ -95,7 +98,9 @@ export const bitRot: Fault = (sim) => {
 export const wipeDisk: Fault = (sim) => {
   const { faultBudget, prng, options } = sim;
   const mayLoseShards = options.placeEveryMs > 0 && prng.chance(0.3);
-  const victim = pickDiskToLose(sim, (node) => (mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node)));
+  const victim = pickDiskToLose(sim, (node) =>
+    mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node),
+  );
   if (victim === null) return null;
   const lostShards = faultBudget.markWiped(victim);
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));

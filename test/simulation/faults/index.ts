@@ -1,23 +1,33 @@
 // Maps each fault's name to the function that injects it. names.ts describes the faults.
+
+import type { Fault } from './context.js';
 import {
   bitRot,
-  wipeDisk,
   failedWrite,
   fullDisk,
   hungDisk,
-  rollBackDirectory,
   powerLoss,
+  rollBackDirectory,
   shortWrite,
   slowDisk,
+  wipeDisk,
 } from './disk.js';
-import { transferLeadership, isolateSuccessiveLeaders, strandLeader } from './leaders.js';
+import { isolateSuccessiveLeaders, strandLeader, transferLeadership } from './leaders.js';
 import type { FaultName } from './names.js';
-import { clientPartition, clientReset, clog, oneWayPartition, flipBits, partitionInTwo, isolate, resetPeerConnection } from './network.js';
-import { crashWhenBusy, crash, clockJump, lagPastCompaction, pause } from './process.js';
+import {
+  clientPartition,
+  clientReset,
+  clog,
+  flipBits,
+  isolate,
+  oneWayPartition,
+  partitionInTwo,
+  resetPeerConnection,
+} from './network.js';
+import { clockJump, crash, crashWhenBusy, lagPastCompaction, pause } from './process.js';
 import { restartForwarder } from './restart-forwarder.js';
-import type { Fault } from './context.js';
-import { failedFlush, failedStoreWrite } from './store.js';
 import { guessSession } from './session-attack.js';
+import { failedFlush, failedStoreWrite } from './store.js';
 
 export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   crash,

@@ -2,8 +2,8 @@
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { SimulatedNode } from '../node.js';
-import { partitionLinks, healLinks, peersOf, partitionClients, type Link } from './network.js';
-import { type Fault, type SimulationContext, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault, type SimulationContext } from './context.js';
+import { healLinks, type Link, partitionClients, partitionLinks, peersOf } from './network.js';
 
 /** How many election timeouts to wait for the next leader before a series of isolations ends. */
 const LEADER_WAIT_TIMEOUTS = 10;
@@ -46,7 +46,13 @@ export const isolateSuccessiveLeaders: Fault = (sim) => {
   if (first === null || sim.nodes.length < 2) return null;
   const { prng, options } = sim;
   const rounds = 2 + prng.below(ROUNDS_MAX - 1);
-  awaitNextLeader(sim, { group, rounds, waitUntil: leaderDeadline(sim), previousTerm: 0, healPrevious: () => undefined });
+  awaitNextLeader(sim, {
+    group,
+    rounds,
+    waitUntil: leaderDeadline(sim),
+    previousTerm: 0,
+    healPrevious: () => undefined,
+  });
   return `${rounds} successive leaders of group ${group} are isolated, starting with node ${first.id} (election timeout ${options.electionTimeoutMs} ms)`;
 };
 
@@ -76,7 +82,12 @@ function awaitNextLeader(sim: SimulationContext, series: IsolationSeries): void 
   }
 }
 
-function isolateLeader(sim: SimulationContext, leader: SimulatedNode, term: number, { group, rounds, healPrevious }: IsolationSeries): void {
+function isolateLeader(
+  sim: SimulationContext,
+  leader: SimulatedNode,
+  term: number,
+  { group, rounds, healPrevious }: IsolationSeries,
+): void {
   const { prng } = sim;
   const links = allLinksOf(sim, leader.id);
   healPrevious();
@@ -88,7 +99,13 @@ function isolateLeader(sim: SimulationContext, leader: SimulatedNode, term: numb
     healClients();
     if (prng.chance(0.5)) slowDownDisk(sim, leader);
   };
-  awaitNextLeader(sim, { group, rounds: rounds - 1, waitUntil: leaderDeadline(sim), previousTerm: term, healPrevious: heal });
+  awaitNextLeader(sim, {
+    group,
+    rounds: rounds - 1,
+    waitUntil: leaderDeadline(sim),
+    previousTerm: term,
+    healPrevious: heal,
+  });
 }
 
 function leaderDeadline(sim: SimulationContext): number {
@@ -132,7 +149,8 @@ export const transferLeadership: Fault = (sim) => {
   const { prng, options } = sim;
   const delayMs = options.latencyMs * prng.between(0, 6);
   const interference = prng.pick(['nothing', 'nothing', 'crash', 'cut']);
-  if (interference === 'crash') sim.schedule(delayMs, () => sim.killAndRestart(leader, 'power', drawFaultDuration(sim)));
+  if (interference === 'crash')
+    sim.schedule(delayMs, () => sim.killAndRestart(leader, 'power', drawFaultDuration(sim)));
   if (interference === 'cut') {
     const links = allLinksOf(sim, prng.pick([leader.id, transferee]));
     sim.schedule(delayMs, () => partitionLinks(sim, links));

@@ -1,5 +1,5 @@
 // Faults of the network between nodes, and between clients and nodes.
-import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
 /** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
 const CONNECTION_TIMEOUT_MS = 2_000;
@@ -38,7 +38,8 @@ export function partitionClients(sim: SimulationContext, side: readonly number[]
   if (sim.prng.chance(0.5)) return () => undefined;
   const sameSideClients = sim.prng.subset(sim.clientIds, 0.5);
   const otherSideClients = sim.clientIds.filter((client) => !sameSideClients.includes(client));
-  for (const id of sim.cluster.ids) sim.clientNetwork.partition(id, side.includes(id) ? otherSideClients : sameSideClients);
+  for (const id of sim.cluster.ids)
+    sim.clientNetwork.partition(id, side.includes(id) ? otherSideClients : sameSideClients);
   return () => {
     for (const id of sim.cluster.ids) sim.clientNetwork.heal(id);
   };
@@ -61,7 +62,11 @@ export const isolate: Fault = (sim) => {
   const direction = sim.prng.pick(['both', 'out', 'in']);
   const outbound = peers.map((id) => [victim.id, id] as const);
   const inbound = peers.map((id) => [id, victim.id] as const);
-  partitionFor(sim, direction === 'both' ? [...outbound, ...inbound] : direction === 'out' ? outbound : inbound, drawFaultDuration(sim));
+  partitionFor(
+    sim,
+    direction === 'both' ? [...outbound, ...inbound] : direction === 'out' ? outbound : inbound,
+    drawFaultDuration(sim),
+  );
   return `node ${victim.id} is isolated (direction: ${direction})`;
 };
 

@@ -2,7 +2,7 @@
 import { EraftError } from '../../../ts/base/errors.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { SimulatedNode } from '../node.js';
-import { type Fault, pickPreferringLeader, pickRunning, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning } from './context.js';
 
 /** Crashes one node, or sometimes several or all. Sometimes crashes them again just after they restart. */
 export const crash: Fault = (sim) => {
@@ -18,7 +18,9 @@ export const crash: Fault = (sim) => {
     const ms = drawFaultDuration(sim);
     sim.killAndRestart(victim, mode, ms);
     if (crashesTwice)
-      sim.schedule(ms + prng.exponential(5 * sim.options.diskMs), () => sim.killAndRestart(victim, 'power', drawFaultDuration(sim)));
+      sim.schedule(ms + prng.exponential(5 * sim.options.diskMs), () =>
+        sim.killAndRestart(victim, 'power', drawFaultDuration(sim)),
+      );
   }
   return `nodes ${victims.map(({ id }) => id)} go down (mode: ${mode})${crashesTwice ? ', and crash again during startup' : ''}`;
 };
@@ -36,7 +38,9 @@ export const lagPastCompaction: Fault = (sim) => {
   sim.killAndRestart(victim, 'power', downMs);
   for (const node of peers) {
     const restartAtMs = downMs * prng.between(0.1, 0.2);
-    sim.schedule(restartAtMs, () => sim.killAndRestart(node, 'process', prng.exponential(options.electionTimeoutMs * 0.1)));
+    sim.schedule(restartAtMs, () =>
+      sim.killAndRestart(node, 'process', prng.exponential(options.electionTimeoutMs * 0.1)),
+    );
     for (const fraction of [0.6, 0.8, 1]) sim.schedule(downMs * fraction, () => compact(node));
   }
   return `node ${victim.id} is down for ${downMs.toFixed(0)} ms while the others restart and compact their logs`;

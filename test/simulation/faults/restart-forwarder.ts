@@ -1,4 +1,4 @@
-import { type Fault, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault } from './context.js';
 
 const RESTARTS_MAX = 5;
 
@@ -16,7 +16,8 @@ export const restartForwarder: Fault = (sim) => {
   const otherFollowers = followers.filter((node) => node !== victim);
   const restarts = 2 + prng.below(RESTARTS_MAX - 1);
   sim.clientNetwork.partition(leader, sim.clientIds);
-  for (const { id } of otherFollowers) networkFaults.clog(id, leader, options.electionTimeoutMs * prng.between(0.4, 0.9));
+  for (const { id } of otherFollowers)
+    networkFaults.clog(id, leader, options.electionTimeoutMs * prng.between(0.4, 0.9));
   victim.diskSlowdown = 100;
   let elapsedMs = 0;
   for (let restart = 0; restart < restarts; restart++) {

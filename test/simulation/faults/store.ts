@@ -1,4 +1,4 @@
-import { type Fault, pickPreferringLeader, type SimulationContext, drawFaultDuration } from './context.js';
+import { drawFaultDuration, type Fault, pickPreferringLeader, type SimulationContext } from './context.js';
 
 /**
  * The engine retries a failed store write several times. The small counts are hidden by that; the large one stops the

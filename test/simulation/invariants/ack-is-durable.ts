@@ -1,6 +1,6 @@
 import type { Message } from '../../../ts/raft/messages.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader.
@@ -28,6 +28,9 @@ export class PromisesKept implements Invariant {
     if (leader?.raft?.role !== 'leader' || leader.raft.term !== message.term) return;
     const leaderTerm = leader.raft.termAt(message.index) || leader.image.log[message.index - 1]?.term;
     if (leaderTerm !== durableEntry.term)
-      this.#context.fail('PromisesKept', `${description} of term ${durableEntry.term}, but the leader's entry has term ${leaderTerm ?? 'none'}`);
+      this.#context.fail(
+        'PromisesKept',
+        `${description} of term ${durableEntry.term}, but the leader's entry has term ${leaderTerm ?? 'none'}`,
+      );
   }
 }

@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * Replicas with the same applied index have the same state: data, sessions, cached results and revision. This also
@@ -21,6 +21,9 @@ export class AppliedAlike implements Invariant {
     const expected = this.#states.get(applied);
     if (expected === undefined) this.#states.set(applied, { id, digest });
     else if (expected.digest !== digest)
-      this.#context.fail('AppliedAlike', `replicas ${expected.id} and ${id} have different states at applied index ${applied}`);
+      this.#context.fail(
+        'AppliedAlike',
+        `replicas ${expected.id} and ${id} have different states at applied index ${applied}`,
+      );
   }
 }

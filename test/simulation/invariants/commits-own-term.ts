@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A leader advances the commit index only to an entry of its own term. Older entries are committed indirectly.
@@ -24,7 +24,10 @@ export class OwnTermCounting implements Invariant {
     }
     // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
     if (role === 'leader' && previous.term === term && commit > previous.commit && raft.termAt(commit) !== term)
-      this.#context.fail('OwnTermCounting', `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`);
+      this.#context.fail(
+        'OwnTermCounting',
+        `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`,
+      );
     previous.commit = commit;
     previous.term = role === 'leader' ? term : 0;
   }

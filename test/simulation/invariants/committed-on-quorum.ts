@@ -1,7 +1,7 @@
 import type { Configuration } from '../../../ts/raft/index.js';
 import type { EntryHeader } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /** How many of the most recent configurations may define the quorum. */
 const RECENT_CONFS_MAX = 8;
@@ -52,7 +52,9 @@ export class CommittedOnQuorum implements Invariant {
   #isQuorum({ raft }: TrackedReplica, holders: readonly number[]): boolean {
     const conf = raft?.conf;
     if (conf !== undefined && conf !== this.#confs.at(-1)) this.#confs.push(conf);
-    return this.#confs.slice(-RECENT_CONFS_MAX).some((recent) => recent.voteResult((id) => holders.includes(id)) === 'won');
+    return this.#confs
+      .slice(-RECENT_CONFS_MAX)
+      .some((recent) => recent.voteResult((id) => holders.includes(id)) === 'won');
   }
 
   #checkNew(replica: TrackedReplica, entry: EntryHeader): void {
@@ -60,11 +62,15 @@ export class CommittedOnQuorum implements Invariant {
     const { index, term } = entry;
     // A disk that was lost after its acknowledgement still counts. A leader needs the votes of a quorum of intact
     // replicas, and one of those has the entry as long as only a minority of disks is lost.
-    const hasDurable = ({ image, lostImage }: TrackedReplica): boolean => image.hasDurable(index, term) || lostImage?.hasDurable(index, term) === true;
+    const hasDurable = ({ image, lostImage }: TrackedReplica): boolean =>
+      image.hasDurable(index, term) || lostImage?.hasDurable(index, term) === true;
     const holders = replicas.filter(hasDurable).map(({ id }) => id);
     if (!this.#isQuorum(replica, holders)) {
       const holderList = holders.length === 0 ? 'no replica' : holders.join(', ');
-      this.#context.fail('CommittedOnQuorum', `replica ${replica.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${holderList}`);
+      this.#context.fail(
+        'CommittedOnQuorum',
+        `replica ${replica.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${holderList}`,
+      );
     }
     this.#context.commit(entry);
   }

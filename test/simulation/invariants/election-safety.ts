@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A term has at most one leader.
@@ -18,6 +18,7 @@ export class ElectionSafety implements Invariant {
     if (raft?.role !== 'leader') return;
     const existingLeader = this.#leaders.get(raft.term);
     if (existingLeader === undefined) this.#leaders.set(raft.term, id);
-    else if (existingLeader !== id) this.#context.fail('ElectionSafety', `replicas ${existingLeader} and ${id} are both leader in term ${raft.term}`);
+    else if (existingLeader !== id)
+      this.#context.fail('ElectionSafety', `replicas ${existingLeader} and ${id} are both leader in term ${raft.term}`);
   }
 }

@@ -1,6 +1,6 @@
 import type { LogStore } from '../../../ts/storage/index.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * Compacted index <= applied index <= commit index <= last index, and the log is never compacted past the store's
@@ -29,7 +29,10 @@ export class OrderOfMarks implements Invariant {
     const compacted = storage.log.compactedIndex(group);
     const flushed = storage.stateMachine.flushedIndex(group);
     if (compacted <= flushed || this.#canReplaySplit(compacted, storage.log)) return;
-    this.#context.fail('OrderOfMarks', `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`);
+    this.#context.fail(
+      'OrderOfMarks',
+      `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`,
+    );
   }
 
   /** Returns whether the log starts at the group's split, and the parent's log still has the split entry to replay. */

@@ -1,6 +1,6 @@
 import type { WalSubmission } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 const INDEX_LIMIT = 2 ** 30;
 
@@ -21,11 +21,18 @@ export class LogMatching implements Invariant {
   onSubmit({ id, image }: TrackedReplica, { headers }: WalSubmission): void {
     for (const { index, term, crc } of headers) {
       const previousTerm = image.log[index - 2]?.term ?? 0; // the image already includes this submission
-      if (previousTerm > term) this.#context.fail('LogMatching', `replica ${id} writes entry ${index} of term ${term} after one of term ${previousTerm}`);
+      if (previousTerm > term)
+        this.#context.fail(
+          'LogMatching',
+          `replica ${id} writes entry ${index} of term ${term} after one of term ${previousTerm}`,
+        );
       const expected = this.#entries.get(term * INDEX_LIMIT + index);
       if (expected === undefined) this.#entries.set(term * INDEX_LIMIT + index, { previousTerm, crc });
       else if (expected.previousTerm !== previousTerm || expected.crc !== crc)
-        this.#context.fail('LogMatching', `replica ${id} writes a different entry ${index} of term ${term} than was written before`);
+        this.#context.fail(
+          'LogMatching',
+          `replica ${id} writes a different entry ${index} of term ${term} than was written before`,
+        );
     }
   }
 }

@@ -1,12 +1,12 @@
 import type { RecoveredLog } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * Log repair ends only when the replica again has every entry that it had acknowledged and that was committed when it
  * restarted with a corrupt or rolled-back log.
  *
- * Source: the safety argument in ts/host/members/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
+ * Source: the safety argument in ts/multiraft/membership/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
  *         Recovery".
  */
 export class GivenBack implements Invariant {
@@ -26,7 +26,14 @@ export class GivenBack implements Invariant {
     const requiredIndex = this.#requiredIndex.get(replica);
     const { image, lostImage, id, node } = replica;
     const { multiRaft, hasUndetectedRollback } = node;
-    if (requiredIndex === undefined || lostImage === null || multiRaft === null || multiRaft.isRepairingLog || hasUndetectedRollback) return;
+    if (
+      requiredIndex === undefined ||
+      lostImage === null ||
+      multiRaft === null ||
+      multiRaft.isRepairingLog ||
+      hasUndetectedRollback
+    )
+      return;
     this.#requiredIndex.delete(replica);
     for (let index = 1; index <= requiredIndex; index++) {
       const term = this.#context.committed[index - 1]?.term ?? 0;

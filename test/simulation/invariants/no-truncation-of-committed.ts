@@ -1,6 +1,6 @@
 import type { WalSubmission } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A committed entry is never overwritten or truncated on a disk that has it.
@@ -20,7 +20,10 @@ export class NoTruncationOfCommitted implements Invariant {
       const committedEntry = committed[index - 1];
       if (committedEntry === undefined) return;
       if (committedEntry.term !== term && image.hasDurable(index, committedEntry.term))
-        this.#context.fail('NoTruncationOfCommitted', `replica ${id} overwrites committed entry ${index} of term ${committedEntry.term} with one of term ${term}`);
+        this.#context.fail(
+          'NoTruncationOfCommitted',
+          `replica ${id} overwrites committed entry ${index} of term ${committedEntry.term} with one of term ${term}`,
+        );
     }
     const [first] = headers;
     const last = headers.at(-1);
@@ -28,6 +31,9 @@ export class NoTruncationOfCommitted implements Invariant {
     if (first === undefined || last === undefined || last.index >= durableIndex) return;
     const firstTruncated = committed[last.index];
     if (firstTruncated !== undefined && image.hasDurable(last.index + 1, firstTruncated.term))
-      this.#context.fail('NoTruncationOfCommitted', `replica ${id} truncates committed entry ${last.index + 1} of term ${firstTruncated.term}`);
+      this.#context.fail(
+        'NoTruncationOfCommitted',
+        `replica ${id} truncates committed entry ${last.index + 1} of term ${firstTruncated.term}`,
+      );
   }
 }

@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes.
@@ -18,7 +18,8 @@ export class OneCluster implements Invariant {
   afterEvent({ id, node: { multiRaft } }: TrackedReplica): void {
     const clusterId = multiRaft?.membership.clusterId ?? '';
     if (clusterId === '' || clusterId === this.#clusterId) return;
-    if (this.#clusterId !== '') this.#context.fail('OneCluster', `replica ${id} has cluster id ${clusterId}, but others have ${this.#clusterId}`);
+    if (this.#clusterId !== '')
+      this.#context.fail('OneCluster', `replica ${id} has cluster id ${clusterId}, but others have ${this.#clusterId}`);
     this.#clusterId = clusterId;
   }
 }

@@ -1,7 +1,7 @@
 import type { Message } from '../../../ts/raft/messages.js';
 import type { WalSubmission } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A replica votes for at most one candidate per term, including itself, across all restarts and disks. A vote, a vote
@@ -21,23 +21,35 @@ export class OneVote implements Invariant {
   onSubmit(replica: TrackedReplica, { hardState }: WalSubmission): void {
     const durable = replica.image.durableHardState;
     if (hardState === null || hardState.term >= durable.term) return;
-    this.#context.fail('OneVote', `replica ${replica.id} writes term ${hardState.term} after term ${durable.term} was durable`);
+    this.#context.fail(
+      'OneVote',
+      `replica ${replica.id} writes term ${hardState.term} after term ${durable.term} was durable`,
+    );
   }
 
   onSend(from: TrackedReplica, message: Message): void {
     if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
     const { term, vote } = from.image.durableHardState;
     if (term < message.term)
-      this.#context.fail('OneVote', `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable term is ${term}`);
+      this.#context.fail(
+        'OneVote',
+        `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable term is ${term}`,
+      );
     const grants = message.type === 'voteReply' && message.granted;
     if (!grants && message.type !== 'vote' && message.type !== 'append' && message.type !== 'heartbeat') return;
     const candidate = grants ? message.to : from.id;
     if (term === message.term && vote !== candidate)
-      this.#context.fail('OneVote', `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable vote is for ${vote}`);
+      this.#context.fail(
+        'OneVote',
+        `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable vote is for ${vote}`,
+      );
     const key = `${from.id}/${message.term}`;
     const earlierVote = this.#votes.get(key);
     if (earlierVote === undefined) this.#votes.set(key, candidate);
     else if (earlierVote !== candidate)
-      this.#context.fail('OneVote', `replica ${from.id} votes for both ${earlierVote} and ${candidate} in term ${message.term}`);
+      this.#context.fail(
+        'OneVote',
+        `replica ${from.id} votes for both ${earlierVote} and ${candidate} in term ${message.term}`,
+      );
   }
 }

@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 
@@ -31,11 +31,15 @@ export class QueuesBounded implements Invariant {
       ['bytes of responses', responsesBytes, limits.answersBytesMax + SLACK_BYTES],
     ] as const;
     for (const [name, value, limit] of measured) {
-      if (value > limit) this.#context.fail('QueuesBounded', `replica ${id} has ${value} ${name}; the limit is ${limit}`);
+      if (value > limit)
+        this.#context.fail('QueuesBounded', `replica ${id} has ${value} ${name}; the limit is ${limit}`);
     }
     for (const { id: to, inflightMessages } of raft.progress()) {
       if (inflightMessages > limits.inflightMessagesMax)
-        this.#context.fail('QueuesBounded', `replica ${id} has ${inflightMessages} messages in flight to ${to}; the limit is ${limits.inflightMessagesMax}`);
+        this.#context.fail(
+          'QueuesBounded',
+          `replica ${id} has ${inflightMessages} messages in flight to ${to}; the limit is ${limits.inflightMessagesMax}`,
+        );
     }
   }
 }

@@ -1,6 +1,6 @@
-import type { TrackedReplica } from '../tracked-replica.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import { formatRange, hex } from '../shard-range.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
+import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * Each replica's key range is the one that follows from the committed splits. A split moves keys from one group to

@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A read's index covers every entry that any replica had committed when the read was requested.

@@ -1,6 +1,6 @@
 import type { RecoveredLog } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * After a crash, a replica recovers its durable state plus a prefix of its pending writes, and nothing else. Its peers

@@ -2,8 +2,8 @@ import { decodeBatchSummary } from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { batchId, type WalSubmission } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /** The observed state of one batch of a session. */
 interface BatchState {
@@ -71,7 +71,8 @@ export class RefusalsKept implements Invariant {
 
   onBatchApplied(id: string): void {
     const rejectionCode = this.#batches.get(id)?.rejectionCode;
-    if (rejectionCode) this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
+    if (rejectionCode)
+      this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
   }
 
   onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {

@@ -1,13 +1,13 @@
 import type { Message } from '../../../ts/raft/messages.js';
 import type { WalSubmission } from '../disk-image.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A removed replica sends and writes nothing, and its id is never reused. Its votes and entries are deleted, but its
  * peers may still rely on them.
  *
- * Source: ts/host/shards/lifecycle.ts; for such a bug see tikv/tikv#5852.
+ * Source: ts/multiraft/shards/lifecycle.ts; for such a bug see tikv/tikv#5852.
  */
 export class GoneForGood implements Invariant {
   readonly #context: GroupContext;

@@ -1,5 +1,5 @@
 import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 
 /**
  * A response is sent only once, and only on the connection of its request. Otherwise a client that waits with the same

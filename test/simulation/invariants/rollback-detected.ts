@@ -1,6 +1,6 @@
 import type { Message } from '../../../ts/raft/messages.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /** The messages on which peers rely for safety. A vote request counts, because it implies the sender's own vote. */
 const BINDING_MESSAGES: ReadonlySet<string> = new Set([
@@ -16,7 +16,7 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
  * A node whose data directory was rolled back does not vote, lead or acknowledge before it has detected the rollback.
  * Detection is possible because all peers remember an incarnation that the old copy lacks.
  *
- * Source: the safety argument in ts/host/members/incarnations.ts; docs/operations.md, "Backup and restore".
+ * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/operations.md, "Backup and restore".
  */
 export class OldCopyNoticed implements Invariant {
   readonly #context: GroupContext;
@@ -26,7 +26,15 @@ export class OldCopyNoticed implements Invariant {
   }
 
   onSend(from: TrackedReplica, message: Message): void {
-    if (!from.node.hasUndetectedRollback || from.node.multiRaft?.isRepairingLog === true || !BINDING_MESSAGES.has(message.type)) return;
-    this.#context.fail('OldCopyNoticed', `replica ${from.id} sends ${message.type} to ${message.to} before it has detected the rollback of its data directory`);
+    if (
+      !from.node.hasUndetectedRollback ||
+      from.node.multiRaft?.isRepairingLog === true ||
+      !BINDING_MESSAGES.has(message.type)
+    )
+      return;
+    this.#context.fail(
+      'OldCopyNoticed',
+      `replica ${from.id} sends ${message.type} to ${message.to} before it has detected the rollback of its data directory`,
+    );
   }
 }

@@ -1,13 +1,13 @@
 import type { SplitChild } from '../../../ts/storage/index.js';
-import type { TrackedReplica } from '../tracked-replica.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import { hex } from '../shard-range.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
+import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * A split creates the same child on every node: at the same entry, with the same members and revisions. Otherwise two
  * disjoint quorums could each elect a leader.
  *
- * Source: ts/host/shards/splits.ts.
+ * Source: ts/multiraft/shards/splits.ts.
  */
 export class SplitAlike implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
@@ -22,6 +22,9 @@ export class SplitAlike implements Invariant {
     const expected = this.#children.get(group);
     if (expected === undefined) this.#children.set(group, actual);
     else if (expected !== actual)
-      this.#context.fail('SplitAlike', `group ${group} starts as ${actual} on replica ${id}, but as ${expected} on another`);
+      this.#context.fail(
+        'SplitAlike',
+        `group ${group} starts as ${actual} on replica ${id}, but as ${expected} on another`,
+      );
   }
 }

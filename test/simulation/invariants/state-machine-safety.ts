@@ -1,5 +1,5 @@
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A replica applies only entries that are committed and locally durable, so all replicas apply the same entry at an
@@ -26,11 +26,15 @@ export class StateMachineSafety implements Invariant {
     for (let index = from + 1; index <= to; index++) {
       const committed = this.#context.committed[index - 1];
       const entry = image.durable[index - 1];
-      if (committed === undefined) this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);
+      if (committed === undefined)
+        this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);
       else if (entry === undefined)
         this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not locally durable`);
       else if (entry.term !== committed.term || entry.crc !== committed.crc)
-        this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index} of term ${entry.term}, which differs from the committed entry of term ${committed.term}`);
+        this.#context.fail(
+          'StateMachineSafety',
+          `replica ${id} applies entry ${index} of term ${entry.term}, which differs from the committed entry of term ${committed.term}`,
+        );
     }
   }
 }

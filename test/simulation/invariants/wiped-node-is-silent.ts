@@ -1,11 +1,11 @@
 import type { Message } from '../../../ts/raft/messages.js';
+import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
-import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A node whose disk was wiped sends no Raft messages, because it has lost its votes and acknowledged entries.
  *
- * Source: ts/host/members/membership.ts; for such a bug see the 2016 Jepsen analysis of RethinkDB.
+ * Source: ts/multiraft/membership/membership.ts; for such a bug see the 2016 Jepsen analysis of RethinkDB.
  */
 export class EmptiedStaysOut implements Invariant {
   readonly #context: GroupContext;
@@ -16,6 +16,9 @@ export class EmptiedStaysOut implements Invariant {
 
   onSend(from: TrackedReplica, message: Message): void {
     if (!from.node.wiped) return;
-    this.#context.fail('EmptiedStaysOut', `replica ${from.id} sends ${message.type} to ${message.to} after its disk was wiped`);
+    this.#context.fail(
+      'EmptiedStaysOut',
+      `replica ${from.id} sends ${message.type} to ${message.to} after its disk was wiped`,
+    );
   }
 }

@@ -6,14 +6,17 @@
 //
 // Revisions of different keys are unrelated. `minRevision` therefore requires only those writes to the key that have at
 // most that revision and completed before the call.
-import type { Change, History, Input, Operation, Output, ObservedEntry } from './history.js';
+import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import { keyOfChange, keysOf, outputOf } from './tasks.js';
 
 /** Returns the projected history of each key that appears in `history`. */
 export function historiesByKey(history: History): ReadonlyMap<string, History> {
   const keys = new Set(history.flatMap(({ input, outcome }) => [...keysOf(input), ...keysInOutput(outcome)]));
   return new Map(
-    [...keys].map((key) => [key, history.flatMap((operation) => projectOntoKey(operation, key) ?? []).map(withPerKeyMinRevision)]),
+    [...keys].map((key) => [
+      key,
+      history.flatMap((operation) => projectOntoKey(operation, key) ?? []).map(withPerKeyMinRevision),
+    ]),
   );
 }
 
@@ -22,7 +25,10 @@ function withPerKeyMinRevision(operation: Operation, _: number, keyHistory: Hist
   if (input.op !== 'get' || !input.minRevision) return operation;
   const requested = input.minRevision;
   const completedRevisions = keyHistory.map((other) => (other.return < call ? (outputOf(other)?.revision ?? 0) : 0));
-  return { ...operation, input: { ...input, minRevision: Math.max(0, ...completedRevisions.filter((revision) => revision <= requested)) } };
+  return {
+    ...operation,
+    input: { ...input, minRevision: Math.max(0, ...completedRevisions.filter((revision) => revision <= requested)) },
+  };
 }
 
 function keysInOutput(outcome: Operation['outcome']): readonly string[] {
@@ -75,7 +81,8 @@ function projectDeleteRange(
   { first, end, limit }: Input & { op: 'deleteRange' },
   key: string,
 ): Operation | null {
-  if (limit !== undefined) throw new Error('cannot check a deleteRange with a limit per key: its result does not show which keys it deleted');
+  if (limit !== undefined)
+    throw new Error('cannot check a deleteRange with a limit per key: its result does not show which keys it deleted');
   if (key < first || (end !== '' && key >= end)) return null;
   const { outcome } = operation;
   return { ...operation, input: { op: 'delete', key }, outcome: typeof outcome === 'object' ? {} : outcome };

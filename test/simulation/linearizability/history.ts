@@ -189,7 +189,8 @@ function addEvent(operations: Map<number, MutableOperation>, event: Event, posit
     return;
   }
   const operation = operations.get(event.op);
-  if (operation === undefined || operation.returnedAt !== undefined) throw new Error(`operation ${event.op} was never called or has already completed`);
+  if (operation === undefined || operation.returnedAt !== undefined)
+    throw new Error(`operation ${event.op} was never called or has already completed`);
   if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('the event type must be call, ret or info');
   operation.returnedAt = event.t;
   operation.outcome = event.ev === 'ret' ? event.out : event.outcome;

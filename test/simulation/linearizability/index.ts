@@ -15,7 +15,7 @@ import type { History, Operation } from './history.js';
 import { orderByKey } from './key-order.js';
 import { Model } from './model.js';
 import { type Partition, partitionTasks } from './partition.js';
-import { relatedOperations, describe, describeModelEntry, describeCall } from './report.js';
+import { describe, describeCall, describeModelEntry, relatedOperations } from './report.js';
 import { checkRevisions, type RevisionViolation } from './revisions.js';
 import { type SearchResult, search } from './search.js';
 import { allKeys, keysOf, observationsOf, type Task, tasksOf } from './tasks.js';
@@ -27,10 +27,10 @@ export {
   type History,
   HistoryRecorder,
   type Input,
+  type ObservedEntry,
   type Operation,
   type Output,
   parseHistory,
-  type ObservedEntry,
 } from './history.js';
 export { describe } from './report.js';
 
@@ -114,11 +114,14 @@ function revisionFailure({ violation, operation }: RevisionViolation, history: H
 }
 
 function unfinishedFailure(partition: Partition, result: SearchResult, steps: number): Failure {
-  const keyList = partition.keys.slice(0, 3).join(', ') + (partition.keys.length > 3 ? ` and ${partition.keys.length - 3} more keys` : '');
+  const keyList =
+    partition.keys.slice(0, 3).join(', ') +
+    (partition.keys.length > 3 ? ` and ${partition.keys.length - 3} more keys` : '');
   const blockedText = result.blocked === null ? '' : `; the search did not get past ${describeCall(result.blocked)}`;
   const violation = `unfinished after ${steps} steps: ${partition.tasks.length} operations on ${keyList}${blockedText}`;
   const { blocked: operation, prefix } = result;
-  const related = operation === null ? [] : relatedOperations(operation, result.candidates.concat(operation), result.candidates);
+  const related =
+    operation === null ? [] : relatedOperations(operation, result.candidates.concat(operation), result.candidates);
   return { ok: false, kind: 'unfinished', violation, operation, related, prefix, steps };
 }
 
@@ -127,9 +130,21 @@ function unfinishedFailure(partition: Partition, result: SearchResult, steps: nu
  * best. This first retries with no analysis of unknown writes. If that does not finish, it retries knowing only which
  * of them were observed.
  */
-function explainIllegal(partition: Partition, model: Model, result: SearchResult, history: History, steps: number): Failure {
-  const unanalyzed = partitionTasks(tasksOf(history)).find((item) => item.tasks.some((task) => task.op === result.blocked));
-  const withoutHints = partition.tasks.map((task) => ({ ...task, predecessors: new Set<Task>(), uniqueValuesSeen: [] }));
+function explainIllegal(
+  partition: Partition,
+  model: Model,
+  result: SearchResult,
+  history: History,
+  steps: number,
+): Failure {
+  const unanalyzed = partitionTasks(tasksOf(history)).find((item) =>
+    item.tasks.some((task) => task.op === result.blocked),
+  );
+  const withoutHints = partition.tasks.map((task) => ({
+    ...task,
+    predecessors: new Set<Task>(),
+    uniqueValuesSeen: [],
+  }));
   let totalSteps = steps;
   for (const other of [unanalyzed, { ...partition, tasks: withoutHints }]) {
     if (other === undefined) continue;
@@ -141,7 +156,13 @@ function explainIllegal(partition: Partition, model: Model, result: SearchResult
   return searchFailure(partition, model, result, history, totalSteps);
 }
 
-function searchFailure(partition: Partition, model: Model, result: SearchResult, history: History, steps: number): Failure {
+function searchFailure(
+  partition: Partition,
+  model: Model,
+  result: SearchResult,
+  history: History,
+  steps: number,
+): Failure {
   const { blocked, prefix, candidates } = result;
   if (blocked === null) throw new Error('the search reported an illegal partition without a blocked operation');
   const { input } = blocked;

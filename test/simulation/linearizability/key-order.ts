@@ -1,5 +1,5 @@
 // Derives ordering constraints from revisions that increase only per key.
-import { observationsOf, type Task, keysWrittenBy } from './tasks.js';
+import { keysWrittenBy, observationsOf, type Task } from './tasks.js';
 
 /**
  * Adds constraints to `Task.predecessors`. The writes to a key are ordered by revision, and an operation that observed
@@ -7,7 +7,9 @@ import { observationsOf, type Task, keysWrittenBy } from './tasks.js';
  */
 export function orderByKey(tasks: readonly Task[]): void {
   const writers = new Map<string, Task[]>();
-  for (const task of tasks.filter(({ knownRevision }) => knownRevision > 0).sort((a, b) => a.knownRevision - b.knownRevision)) {
+  for (const task of tasks
+    .filter(({ knownRevision }) => knownRevision > 0)
+    .sort((a, b) => a.knownRevision - b.knownRevision)) {
     for (const key of keysWrittenBy(task.op.input)) {
       const keyWriters = writers.get(key) ?? [];
       addConstraint(keyWriters.at(-1), task);

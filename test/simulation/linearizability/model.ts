@@ -3,8 +3,16 @@
 // If a write's revision was not reported, the model tries each possibility as a separate state: every revision that was
 // observed on the key with that value, and an unobserved revision. Later observations rule out the wrong ones. The
 // model does not check that an unused number is available for an unobserved revision.
-import type { Change, Condition, Input, Output, ObservedEntry } from './history.js';
-import { changesOf, type IsKnownWrite, keyOfChange, keysWithin, observationsOf, type Task, knownWritesIn } from './tasks.js';
+import type { Change, Condition, Input, ObservedEntry, Output } from './history.js';
+import {
+  changesOf,
+  type IsKnownWrite,
+  keyOfChange,
+  keysWithin,
+  knownWritesIn,
+  observationsOf,
+  type Task,
+} from './tasks.js';
 
 /** An entry of the modelled store. Entries are interned, so equal ones are the same object. */
 export interface ModelEntry {
@@ -65,16 +73,24 @@ export class Model {
     this.#keyIndexes = new Map(keys.map((key, keyIndex) => [key, keyIndex]));
     const isKnownWrite = knownWritesIn(tasks);
     for (const { op, uniqueValuesSeen } of tasks) {
-      for (const { key, value } of uniqueValuesSeen) this.#uniqueValueIds.set(this.#uniqueValueKey(key, value), this.#uniqueValueIdOf(key, value));
-      for (const { key, observed } of observationsOf(op)) this.#addObservedRevision(isKnownWrite, key, observed?.revision, observed?.value);
+      for (const { key, value } of uniqueValuesSeen)
+        this.#uniqueValueIds.set(this.#uniqueValueKey(key, value), this.#uniqueValueIdOf(key, value));
+      for (const { key, observed } of observationsOf(op))
+        this.#addObservedRevision(isKnownWrite, key, observed?.revision, observed?.value);
       if (op.input.op !== 'transact') continue;
       for (const condition of op.input.when) {
-        if ('revision' in condition) this.#addObservedRevision(isKnownWrite, condition.key, condition.revision, undefined);
+        if ('revision' in condition)
+          this.#addObservedRevision(isKnownWrite, condition.key, condition.revision, undefined);
       }
     }
   }
 
-  #addObservedRevision(isKnownWrite: IsKnownWrite, key: string, revision: number | undefined, value: string | undefined): void {
+  #addObservedRevision(
+    isKnownWrite: IsKnownWrite,
+    key: string,
+    revision: number | undefined,
+    value: string | undefined,
+  ): void {
     if (revision === undefined || isKnownWrite(key, revision)) return;
     const list = this.#observedRevisions.get(this.#indexOf(key)) ?? [];
     if (!list.some((item) => item.revision === revision && item.value === value)) list.push({ revision, value });
@@ -136,11 +152,15 @@ export class Model {
   nextStates(state: State, task: Task, nextKnownRevision: number): State[] {
     const overlay = this.#overlayOf(state, task.op.input, task.output);
     if (overlay === null) return [];
-    if (task.knownRevision > 0) return task.knownRevision > state.lastRevision ? [this.#applyOverlay(state, overlay, task.knownRevision, task.knownRevision)] : [];
+    if (task.knownRevision > 0)
+      return task.knownRevision > state.lastRevision
+        ? [this.#applyOverlay(state, overlay, task.knownRevision, task.knownRevision)]
+        : [];
     const states: State[] = [];
     const candidates = this.#candidateRevisions(overlay);
     for (const revision of candidates) {
-      if (revision > state.lastRevision && revision < nextKnownRevision) states.push(this.#applyOverlay(state, overlay, revision, revision));
+      if (revision > state.lastRevision && revision < nextKnownRevision)
+        states.push(this.#applyOverlay(state, overlay, revision, revision));
     }
     const withUnobservedRevision = this.#applyOverlay(state, overlay, 0, state.lastRevision);
     if (task.output !== null || !isSame(state, withUnobservedRevision)) states.push(withUnobservedRevision);
@@ -160,7 +180,8 @@ export class Model {
 
   #applyOverlay(state: State, overlay: Overlay, revision: number, lastRevision: number): State {
     const entries = state.entries.slice();
-    for (const [keyIndex, value] of overlay) entries[keyIndex] = value === null ? null : this.#internEntry(keyIndex, value, revision);
+    for (const [keyIndex, value] of overlay)
+      entries[keyIndex] = value === null ? null : this.#internEntry(keyIndex, value, revision);
     return { entries, lastRevision: this.hasGlobalRevisions ? lastRevision : 0 };
   }
 
@@ -170,7 +191,13 @@ export class Model {
     if (entry === undefined) {
       const canonical = this.#canonicalize(this.#keys[keyIndex] ?? '', value);
       const uniqueValueId = this.#uniqueValueIds.get(`${keyIndex}/${value}`) ?? -1;
-      const created = { id: this.#internedEntries.size + 1, value: canonical, bytes: Buffer.byteLength(canonical), revision, uniqueValueId };
+      const created = {
+        id: this.#internedEntries.size + 1,
+        value: canonical,
+        bytes: Buffer.byteLength(canonical),
+        revision,
+        uniqueValueId,
+      };
       entry = canonical === value ? created : this.#internEntry(keyIndex, canonical, revision);
       this.#internedEntries.set(text, entry);
     }

@@ -1,5 +1,5 @@
 // Formats operations and entries for violation messages.
-import type { Condition, History, Input, Operation, Output, ObservedEntry } from './history.js';
+import type { Condition, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import type { ModelEntry } from './model.js';
 import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, rangeOf } from './tasks.js';
 
@@ -66,7 +66,9 @@ function describeResult(input: Input, output: Output): string {
   if (input.op === 'get') fields.push((output.entries ?? []).map(describeObserved).join(', '));
   if (input.op === 'scan') {
     const entries = (output.entries ?? []).map((observed) => `${observed?.key ?? '?'}: ${describeObserved(observed)}`);
-    fields.push(`${entries.length} entries {${shortened(entries.join(', '))}}${output.more === true ? ' and more' : ''}`);
+    fields.push(
+      `${entries.length} entries {${shortened(entries.join(', '))}}${output.more === true ? ' and more' : ''}`,
+    );
   }
   if (output.revision !== undefined) fields.push(`revision ${output.revision}`);
   if (output.length !== undefined) fields.push(`length ${output.length}`);
@@ -114,7 +116,8 @@ export function relatedOperations(op: Operation, history: History, candidates: r
   const sharesKeys = (other: Operation): boolean => {
     const range = rangeOf(other.input);
     const ownRange = rangeOf(op.input);
-    if ([...involvedKeys(other)].some((key) => keys.has(key) || (ownRange !== null && isWithin(ownRange, key)))) return true;
+    if ([...involvedKeys(other)].some((key) => keys.has(key) || (ownRange !== null && isWithin(ownRange, key))))
+      return true;
     return range !== null && [...keys].some((key) => isWithin(range, key));
   };
   const wroteObservedData = (other: Operation): boolean => {

@@ -11,7 +11,7 @@
 //
 // The search cannot check stale reads, and checks the other rules only within a partition. Operations with an unknown
 // revision weaken these checks, but never cause a false violation.
-import type { History, Operation, ObservedEntry } from './history.js';
+import type { History, ObservedEntry, Operation } from './history.js';
 import { describe, describeObserved } from './report.js';
 import { isRead, isStale, keysWithin, observationsOf, outputOf, type Task, tasksOf } from './tasks.js';
 import { type KeyWrite, type Timeline, Timelines } from './timeline.js';
@@ -93,7 +93,11 @@ class RevisionCheck {
     const clients = new Map<number, RevisionFloor>();
     let returnIndex = 0;
     for (const op of calls) {
-      for (let next = returns[returnIndex]; next !== undefined && next.return < op.call; next = returns[++returnIndex]) {
+      for (
+        let next = returns[returnIndex];
+        next !== undefined && next.return < op.call;
+        next = returns[++returnIndex]
+      ) {
         const candidate = { revision: maxRevisionOf(next), source: next };
         if (candidate.revision > floor.revision) floor = candidate;
         if (candidate.revision > (clients.get(next.client) ?? NO_FLOOR).revision) clients.set(next.client, candidate);
@@ -107,7 +111,8 @@ class RevisionCheck {
     for (const { op, output, knownRevision } of this.#tasks) {
       if (output === null || knownRevision === 0) continue;
       const writer = this.#writeByRevision.get(knownRevision);
-      if (writer !== undefined) return violationAt(op, `revision ${knownRevision} was also returned for ${describe(writer)}`);
+      if (writer !== undefined)
+        return violationAt(op, `revision ${knownRevision} was also returned for ${describe(writer)}`);
       this.#writeByRevision.set(knownRevision, op);
     }
     for (const { op, output, knownRevision } of this.#tasks) {
@@ -123,7 +128,10 @@ class RevisionCheck {
     for (const op of this.#history) {
       if (outputOf(op) === null) continue;
       for (const { key, observed } of observationsOf(op)) {
-        const reason = observed === null ? null : (this.#checkEntryWasWritten(op, key, observed) ?? this.#checkValueIsConsistent(op, key, observed));
+        const reason =
+          observed === null
+            ? null
+            : (this.#checkEntryWasWritten(op, key, observed) ?? this.#checkValueIsConsistent(op, key, observed));
         if (reason !== null) return violationAt(op, reason);
       }
       const reason = this.#checkPointInTime(op);
@@ -144,7 +152,9 @@ class RevisionCheck {
     }
     const writer = this.#writeByRevision.get(revision ?? 0);
     if (writer !== undefined) return `revision ${revision} belongs to ${describe(writer)}`;
-    const candidates = timeline.possibleWriters(observed).filter((write) => revision === undefined || write.revision === 0);
+    const candidates = timeline
+      .possibleWriters(observed)
+      .filter((write) => revision === undefined || write.revision === 0);
     if (candidates.some((write) => write.task.op.call <= op.return)) return null;
     const later = candidates[0];
     if (later !== undefined) return writtenLater(later);
@@ -173,7 +183,11 @@ class RevisionCheck {
   #checkPointInTime(op: Operation): string | null {
     let { from, to, reason } = this.#allowedInterval(op);
     let end: { readonly key: string; readonly by: KeyWrite } | undefined;
-    const ambiguous: { readonly key: string; readonly observed: ObservedEntry | null; readonly intervals: readonly RevisionInterval[] }[] = [];
+    const ambiguous: {
+      readonly key: string;
+      readonly observed: ObservedEntry | null;
+      readonly intervals: readonly RevisionInterval[];
+    }[] = [];
     for (const { key, observed } of this.#observedKeys(op)) {
       const intervals = intervalsOf(this.#timelines.of(key), observed, op);
       if (intervals === null) continue;
@@ -195,10 +209,13 @@ class RevisionCheck {
       if (end === undefined) return `${reason()}, and it cannot reflect a revision after ${to}`;
       return `${reason()}, and ${describeOverwrite(end.key, end.by)}`;
     }
-    const conflicting = ambiguous.find(({ intervals }) => !intervals.some((interval) => interval.from <= to && interval.to >= from));
+    const conflicting = ambiguous.find(
+      ({ intervals }) => !intervals.some((interval) => interval.from <= to && interval.to >= from),
+    );
     if (conflicting === undefined) return null;
     const by = conflicting.intervals.findLast((interval) => interval.to < from)?.endedBy;
-    if (by === undefined) return `${reason()}, and ${conflicting.key} did not have ${describeObserved(conflicting.observed)} from then on`;
+    if (by === undefined)
+      return `${reason()}, and ${conflicting.key} did not have ${describeObserved(conflicting.observed)} from then on`;
     return `${reason()}, and ${describeOverwrite(conflicting.key, by)}`;
   }
 
@@ -215,7 +232,8 @@ class RevisionCheck {
     const { revision, source } = floors ?? NO_FLOOR;
     const minRevision = input.op === 'get' || input.op === 'scan' ? (input.minRevision ?? 0) : 0;
     const to = Number.POSITIVE_INFINITY;
-    if (minRevision > revision) return { from: minRevision, to, reason: () => `it must reflect revision ${minRevision} or later` };
+    if (minRevision > revision)
+      return { from: minRevision, to, reason: () => `it must reflect revision ${minRevision} or later` };
     const sourceText = (): string => (source === null ? '' : ` (${describe(source)})`);
     return { from: revision, to, reason: () => `revision ${revision} was returned before its call${sourceText()}` };
   }
@@ -267,7 +285,9 @@ function intervalsOf(timeline: Timeline, observed: ObservedEntry | null, reader:
     return { from, to: endedBy === undefined ? Number.POSITIVE_INFINITY : endedBy.revision - 1, endedBy };
   };
   if (observed?.revision !== undefined) return [intervalFrom(observed.revision)];
-  const candidates = timeline.possibleWriters(observed).filter(({ task }) => task.op.call <= reader.return && task.op !== reader);
+  const candidates = timeline
+    .possibleWriters(observed)
+    .filter(({ task }) => task.op.call <= reader.return && task.op !== reader);
   if (candidates.some((write) => write.revision === 0)) return null;
   const intervals = candidates.map((write) => intervalFrom(write.revision)).sort((a, b) => a.from - b.from);
   return observed === null ? [intervalFrom(0), ...intervals] : intervals;

@@ -20,7 +20,7 @@
 //   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
 // - A unique value, which its key can have only once, is not overwritten until all its observers are taken.
 import { EventList } from './event-list.js';
-import { conflict, type Footprint, footprintOf, dependencyOn } from './footprint.js';
+import { conflict, dependencyOn, type Footprint, footprintOf } from './footprint.js';
 import type { Operation } from './history.js';
 import type { Model, State } from './model.js';
 import type { Partition } from './partition.js';
@@ -135,7 +135,8 @@ class Search {
     this.#footprints = tasks.map((task) => footprintOf(task, keys));
     this.#uniqueValuesSeen = tasks.map((task) => model.uniqueValuesSeenBy(task));
     this.#pendingObservers = new Int32Array(model.uniqueValueCount);
-    for (const valueIds of this.#uniqueValuesSeen) for (const valueId of valueIds) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
+    for (const valueIds of this.#uniqueValuesSeen)
+      for (const valueId of valueIds) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
     this.#isTaken = new Uint8Array(tasks.length);
     this.#requiredTotal = tasks.filter((task) => task.effectiveBy !== Number.POSITIVE_INFINITY).length;
   }
@@ -200,7 +201,9 @@ class Search {
     }
     if (this.#requiredTaken === this.#requiredTotal) return true;
     const window = this.#list.window();
-    const unusedWrites = pendingWrites.filter((write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'used'));
+    const unusedWrites = pendingWrites.filter(
+      (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'used'),
+    );
     const isRedundant = forced.length > 0 && unusedWrites.length > 0;
     const candidates = !isRedundant && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
     this.#frames.push({ state, forced, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
@@ -224,8 +227,13 @@ class Search {
 
   /** Returns the tasks that may come next. Required ones are first, because most unknown writes are irrelevant. */
   #candidates(window: readonly number[]): number[] {
-    const eligible = (this.#model.hasGlobalRevisions ? window : this.#dependenciesOfFirstReturn(window)).filter((taskIndex) => this.#mayBeNext(taskIndex));
-    return [...eligible.filter((taskIndex) => this.#isRequired(taskIndex)), ...eligible.filter((taskIndex) => !this.#isRequired(taskIndex))];
+    const eligible = (this.#model.hasGlobalRevisions ? window : this.#dependenciesOfFirstReturn(window)).filter(
+      (taskIndex) => this.#mayBeNext(taskIndex),
+    );
+    return [
+      ...eligible.filter((taskIndex) => this.#isRequired(taskIndex)),
+      ...eligible.filter((taskIndex) => !this.#isRequired(taskIndex)),
+    ];
   }
 
   /** Returns the operation that returns first, and transitively all operations that may have to precede it. */
@@ -234,7 +242,8 @@ class Search {
     for (const later of dependencies) {
       const needed = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
       for (const taskIndex of window) {
-        if (needed === undefined ? this.#mayHaveToPrecede(taskIndex, later) : taskIndex === needed) dependencies.add(taskIndex);
+        if (needed === undefined ? this.#mayHaveToPrecede(taskIndex, later) : taskIndex === needed)
+          dependencies.add(taskIndex);
       }
     }
     return [...dependencies];
@@ -242,7 +251,9 @@ class Search {
 
   #mayHaveToPrecede(taskIndex: number, later: number): boolean {
     const [a, b] = [this.#footprints[taskIndex], this.#footprints[later]];
-    return a !== undefined && b !== undefined && conflict(a, b) && this.#predecessors[taskIndex]?.includes(later) !== true;
+    return (
+      a !== undefined && b !== undefined && conflict(a, b) && this.#predecessors[taskIndex]?.includes(later) !== true
+    );
   }
 
   #mayBeNext(taskIndex: number): boolean {
@@ -288,10 +299,14 @@ class Search {
   }
 
   #transitionsFor(frame: Frame, taskIndex: number): Transition[] {
-    return this.#model.nextStates(frame.state, this.#task(taskIndex), this.#nextKnownRevision(taskIndex)).flatMap((state): Transition[] => {
-      const unusedWrites = this.#unusedWritesAfter(frame, taskIndex, state);
-      return unusedWrites === null || this.#overwritesAwaitedValue(frame.state, state, taskIndex) ? [] : [{ state, unusedWrites }];
-    });
+    return this.#model
+      .nextStates(frame.state, this.#task(taskIndex), this.#nextKnownRevision(taskIndex))
+      .flatMap((state): Transition[] => {
+        const unusedWrites = this.#unusedWritesAfter(frame, taskIndex, state);
+        return unusedWrites === null || this.#overwritesAwaitedValue(frame.state, state, taskIndex)
+          ? []
+          : [{ state, unusedWrites }];
+      });
   }
 
   #backtrack(frame: Frame): void {
@@ -324,7 +339,8 @@ class Search {
   #take(taskIndex: number): void {
     this.#list.remove(taskIndex);
     this.#isTaken[taskIndex] = 1;
-    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? []) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) - 1;
+    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? [])
+      this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) - 1;
     this.#order.push(taskIndex);
     if (this.#rankOf.has(taskIndex)) this.#rank++;
     if (this.#isRequired(taskIndex)) this.#requiredTaken++;
@@ -334,7 +350,8 @@ class Search {
   #undoTake(taskIndex: number): void {
     this.#list.restore(taskIndex);
     this.#isTaken[taskIndex] = 0;
-    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? []) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
+    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? [])
+      this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
     this.#order.pop();
     if (this.#rankOf.has(taskIndex)) this.#rank--;
     if (this.#isRequired(taskIndex)) this.#requiredTaken--;

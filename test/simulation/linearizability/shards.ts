@@ -14,7 +14,9 @@ export function checkShardedHistory(history: History): Verdict {
     if (!verdict.ok) return verdict;
   }
   const keys = allKeys(history);
-  const atomicOperations = history.flatMap((op) => (isAtomic(op.input) ? op : keys.flatMap((key) => projectOntoKey(op, key) ?? [])));
+  const atomicOperations = history.flatMap((op) =>
+    isAtomic(op.input) ? op : keys.flatMap((key) => projectOntoKey(op, key) ?? []),
+  );
   return checkHistory(atomicOperations, { revisions: 'by key' });
 }
 

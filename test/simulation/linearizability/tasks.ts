@@ -1,5 +1,5 @@
 // The tasks of the search, and helpers that find the keys that an operation names, observes and writes.
-import type { Change, History, Input, Operation, Output, ObservedEntry } from './history.js';
+import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 
 /**
  * An operation for the search to order: a completed operation other than a stale read, or a write with unknown outcome.
@@ -63,7 +63,8 @@ export function rangeOf(input: Input): KeyRange | null {
 export function keysOf(input: Input): readonly string[] {
   if (input.op === 'get') return input.keys;
   if (input.op === 'scan' || input.op === 'deleteRange') return [];
-  if (input.op === 'transact') return [...input.when.map((condition) => condition.key), ...input.changes.map(keyOfChange)];
+  if (input.op === 'transact')
+    return [...input.when.map((condition) => condition.key), ...input.changes.map(keyOfChange)];
   return [input.key];
 }
 
@@ -91,12 +92,16 @@ export function keysWrittenBy(input: Input): ReadonlySet<string> {
 export type IsKnownWrite = (key: string, revision: number) => boolean;
 
 export function knownWritesIn(tasks: readonly Task[]): IsKnownWrite {
-  const writes = new Set(tasks.flatMap(({ op, knownRevision }) => [...keysWrittenBy(op.input)].map((key) => `${knownRevision} ${key}`)));
+  const writes = new Set(
+    tasks.flatMap(({ op, knownRevision }) => [...keysWrittenBy(op.input)].map((key) => `${knownRevision} ${key}`)),
+  );
   return (key, revision) => revision === 0 || writes.has(`${revision} ${key}`);
 }
 
 /** Yields the entries that an operation's result revealed. For a scan, these are only the entries that it returned. */
-export function* observationsOf(op: Operation): Generator<{ readonly key: string; readonly observed: ObservedEntry | null }> {
+export function* observationsOf(
+  op: Operation,
+): Generator<{ readonly key: string; readonly observed: ObservedEntry | null }> {
   const output = outputOf(op);
   if (output === null) return;
   const { input } = op;

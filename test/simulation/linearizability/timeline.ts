@@ -1,5 +1,5 @@
 // The writes to each key, ordered by revision where that is known.
-import type { Change, Operation, ObservedEntry } from './history.js';
+import type { Change, ObservedEntry, Operation } from './history.js';
 import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';
 
 /** The effect of a write on one key, if the write is applied. */
@@ -43,8 +43,11 @@ export class Timeline {
   possibleWriters(observed: ObservedEntry | null): readonly KeyWrite[] {
     if (observed === null) return this.#deletions;
     const { value } = observed;
-    if (value === undefined) return [...this.#withRevision, ...this.#withoutRevision].filter((write) => write.result === 'an entry');
-    return [...(this.#byValue.get(value) ?? []), ...this.#withDependentValue].filter((write) => write.canProduce(value));
+    if (value === undefined)
+      return [...this.#withRevision, ...this.#withoutRevision].filter((write) => write.result === 'an entry');
+    return [...(this.#byValue.get(value) ?? []), ...this.#withDependentValue].filter((write) =>
+      write.canProduce(value),
+    );
   }
 
   /** Returns the write with this revision, if it changed the key. */

@@ -21,7 +21,15 @@
 //          value (a deleteRange with a limit, an `exists` condition) sets `hasOpaqueRead`.
 // Tested:  linearizability-random.test.ts, against a search that does not use this analysis.
 import type { Condition, Operation } from './history.js';
-import { changesOf, type IsKnownWrite, keyOfChange, keysWithin, observationsOf, type Task, knownWritesIn } from './tasks.js';
+import {
+  changesOf,
+  type IsKnownWrite,
+  keyOfChange,
+  keysWithin,
+  knownWritesIn,
+  observationsOf,
+  type Task,
+} from './tasks.js';
 
 const NUL = '\0';
 

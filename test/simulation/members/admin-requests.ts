@@ -1,6 +1,6 @@
 import { FRAME } from '../../../ts/proto/frame.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import { type DecodedResponse, membersFrame, decodeResponse } from '../../support/simulated/frames.js';
+import { type DecodedResponse, decodeResponse, membersFrame } from '../../support/simulated/frames.js';
 import type { SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
 

@@ -1,6 +1,6 @@
 import { EraftError } from '../../../ts/base/errors.js';
 import { toJoinResult } from '../../../ts/embed/join.js';
-import type { JoinResult, JoinRequest } from '../../../ts/kv/kv-node.js';
+import type { JoinRequest, JoinResult } from '../../../ts/kv/kv-node.js';
 import type { SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
 import { sendMembershipRequest } from './admin-requests.js';
@@ -24,7 +24,10 @@ export class JoiningNodes {
 
   /** Adds a node with an empty disk on this machine. It joins when it starts. */
   add(machineId: number): SimulatedNode {
-    const node: SimulatedNode = this.#sim.cluster.addJoiningNode((joinRequest) => this.#join(node, joinRequest), machineId);
+    const node: SimulatedNode = this.#sim.cluster.addJoiningNode(
+      (joinRequest) => this.#join(node, joinRequest),
+      machineId,
+    );
     return node;
   }
 
@@ -37,7 +40,10 @@ export class JoiningNodes {
   }
 
   /** Aborts a node's join. The cluster may or may not have added the node. */
-  cancelJoin(node: SimulatedNode, reason = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join')): void {
+  cancelJoin(
+    node: SimulatedNode,
+    reason = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join'),
+  ): void {
     this.#pending.get(node)?.(reason);
   }
 

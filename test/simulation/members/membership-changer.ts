@@ -6,7 +6,7 @@
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
-import { type SimulationContext, drawFaultDuration } from '../faults/context.js';
+import { drawFaultDuration, type SimulationContext } from '../faults/context.js';
 import type { SimulatedNode } from '../node.js';
 import { sendMembershipRequest } from './admin-requests.js';
 import { JoiningNodes } from './joining-nodes.js';
@@ -114,7 +114,9 @@ export class MembershipChanger {
     const lost = ids.filter((id) => !isIntact(id));
     const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
     const id = prng.pick(lost.length > 0 ? lost : ids);
-    const keepsInitialMachine = intactNodes.some((other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId));
+    const keepsInitialMachine = intactNodes.some(
+      (other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId),
+    );
     switch (prng.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
       case 'remove':
         return keepsInitialMachine ? { type: 'remove', id } : null;

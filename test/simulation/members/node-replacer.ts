@@ -41,7 +41,9 @@ export class NodeReplacer {
     const { sim } = this.#deps;
     const conf = committedConf(sim);
     if (conf === null || this.isChanging || sim.nodes.some(({ wiped }) => wiped)) return false;
-    return this.#lostMembersOf(conf).every((id) => sim.faultBudget.isInLostShard(id) && !sim.faultBudget.mayHostLiveShard(id));
+    return this.#lostMembersOf(conf).every(
+      (id) => sim.faultBudget.isInLostShard(id) && !sim.faultBudget.mayHostLiveShard(id),
+    );
   }
 
   #lostMembersOf({ members }: GroupConf): number[] {

@@ -112,7 +112,8 @@ export class PlacementChanger {
     sendFrame(sim, target, encodePlacementRequest(request), (response) => {
       this.#inFlight--;
       const kind = response?.[0] ?? 0;
-      if (response !== null && kind === FRAME.configuration) this.#shardMap = decodeConfiguration(frameBody(response.slice()));
+      if (response !== null && kind === FRAME.configuration)
+        this.#shardMap = decodeConfiguration(frameBody(response.slice()));
       const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
       trace(`${description}: ${result}`);
     });

@@ -1,8 +1,8 @@
 // A fake sharded store for client tests. Its groups can split, and it can serve an outdated shard map.
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
-import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/txn.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
-import { type AppliedCommand, type RequestedKeys, GroupModel } from './model.js';
+import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/txn.js';
+import { type AppliedCommand, GroupModel, type RequestedKeys } from './model.js';
 
 /** The key range [first, end). An empty `end` means that the range has no upper bound. */
 interface Bounds {
@@ -120,7 +120,8 @@ function contains({ first, end }: Bounds, key: string): boolean {
 /** Mirrors the storage engine's check: a group rejects a request that reaches outside its bounds. */
 function owns(bounds: Bounds | null, requested: RequestedKeys): boolean {
   if (bounds === null) return false;
-  if ('keys' in requested) return requested.keys.every((key) => key.length === 0 || contains(bounds, Buffer.from(key).toString()));
+  if ('keys' in requested)
+    return requested.keys.every((key) => key.length === 0 || contains(bounds, Buffer.from(key).toString()));
   const [first, end] = [Buffer.from(requested.first).toString(), Buffer.from(requested.end).toString()];
   return first >= bounds.first && (bounds.end === '' || (end !== '' && end <= bounds.end));
 }

@@ -11,11 +11,17 @@ import {
   decodeCommands,
 } from '../../../ts/proto/command-batch.js';
 import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/connection-frames.js';
-import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../../ts/proto/frame.js';
-import { decodeBatchKind } from '../../../ts/proto/txn.js';
-import { decodeReadSummary, decodeReadKeys } from '../../../ts/proto/read-batch.js';
+import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
+import { decodeReadKeys, decodeReadSummary } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
-import { type EntryFields, type CommandResultFields, buildReadResult, buildResultBatch, buildScanPage } from '../result-encoders.js';
+import { decodeBatchKind } from '../../../ts/proto/txn.js';
+import {
+  buildReadResult,
+  buildResultBatch,
+  buildScanPage,
+  type CommandResultFields,
+  type EntryFields,
+} from '../result-encoders.js';
 
 interface StoredEntry {
   readonly key: Buffer;
@@ -45,7 +51,9 @@ export interface AppliedCommand {
  * The keys or the key range that a request addresses. An empty `first` or `end` leaves the range unbounded on that
  * side.
  */
-export type RequestedKeys = { readonly keys: readonly Uint8Array[] } | { readonly first: Uint8Array; readonly end: Uint8Array };
+export type RequestedKeys =
+  | { readonly keys: readonly Uint8Array[] }
+  | { readonly first: Uint8Array; readonly end: Uint8Array };
 
 export class GroupModel {
   state: State = new Map();
@@ -114,9 +122,12 @@ export class GroupModel {
     if (session === undefined) return buildResultBatch({ status: 1, count });
     for (const sequence of session.results.keys()) if (sequence <= head.acknowledged) session.results.delete(sequence);
     if (head.sequence <= session.lastSequence) {
-      return session.results.get(head.sequence) ?? buildResultBatch({ status: 3, count, lastSequence: session.lastSequence });
+      return (
+        session.results.get(head.sequence) ?? buildResultBatch({ status: 3, count, lastSequence: session.lastSequence })
+      );
     }
-    if (head.sequence !== session.lastSequence + 1) return buildResultBatch({ status: 2, count, lastSequence: session.lastSequence });
+    if (head.sequence !== session.lastSequence + 1)
+      return buildResultBatch({ status: 2, count, lastSequence: session.lastSequence });
     if (decodeBatchKind(body) !== 'wide' && !commands.every((command) => this.#ownsCommandKeys(command)))
       return buildResultBatch({ status: 5, count, lastSequence: session.lastSequence });
     session.lastSequence = head.sequence;
@@ -240,7 +251,8 @@ export class GroupModel {
       this.readSnapshots.set(snapshot, new Map(this.state));
     }
     const state = snapshot === 0 ? this.state : this.readSnapshots.get(snapshot);
-    if (state === undefined) return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), 1, request);
+    if (state === undefined)
+      return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), 1, request);
     const range = entriesInRange(state, scanRequest.first, scanRequest.end);
     if (scanRequest.reverse) range.reverse();
     const page = range.slice(0, Math.min(scanRequest.limit, this.pageEntriesMax));

@@ -1,4 +1,4 @@
-import type { RaftHarness, Proposal } from './raft-harness.js';
+import type { Proposal, RaftHarness } from './raft-harness.js';
 
 const COMMIT_TIMEOUT_MS = 10_000;
 const PROPOSAL_TIMEOUT_MS = 2_000;
@@ -42,7 +42,9 @@ export class CommitAttempt {
       return log.entryIdOf(this.#proposal.value)?.index ?? 0;
     if (now < this.#nextProposalAt) return 0;
     if (now > this.#deadline || (this.#proposal !== null && this.#options.retry === false))
-      throw new Error(`timed out waiting for ${this.#replicaCount} replicas to apply a proposal\n${this.#harness.sim.describe()}`);
+      throw new Error(
+        `timed out waiting for ${this.#replicaCount} replicas to apply a proposal\n${this.#harness.sim.describe()}`,
+      );
     this.#proposal = this.#propose();
     this.#nextProposalAt = now + (this.#proposal === null ? NO_LEADER_RETRY_MS : PROPOSAL_TIMEOUT_MS);
     return 0;

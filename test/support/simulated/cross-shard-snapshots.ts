@@ -9,14 +9,17 @@ import type { SnapshotStep } from '../../../ts/proto/cross-shard-snapshot.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { readBackupEntries } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
-import { LONG_TIMEOUT_MS, type ShardedHarnessOptions, ShardedHarness } from './sharded-harness.js';
+import { LONG_TIMEOUT_MS, ShardedHarness, type ShardedHarnessOptions } from './sharded-harness.js';
 
 /**
  * One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key starts with the value '0'.
  */
 export const SHARD_KEYS = ['1', '2', '3'];
 
-export async function openThreeShards(seed: number, overrides: Partial<ShardedHarnessOptions> = {}): Promise<ShardedHarness> {
+export async function openThreeShards(
+  seed: number,
+  overrides: Partial<ShardedHarnessOptions> = {},
+): Promise<ShardedHarness> {
   const harness = await ShardedHarness.open({ seed, nodes: 3, splits: '23', ...overrides });
   for (const [i, { id: shard }] of (await harness.fetchShards()).shards.entries()) {
     await harness.runUntilDone(harness.cluster.move(shard, [1, 2, 3]));
@@ -31,11 +34,18 @@ export async function openThreeShards(seed: number, overrides: Partial<ShardedHa
  *
  * @param service - Receives the client's frames. Pass a wrapper to intercept them.
  */
-export function localClientOn(harness: ShardedHarness, nodeId: number, service: FrameService = harness.sim.kvNode(nodeId).service): Store {
+export function localClientOn(
+  harness: ShardedHarness,
+  nodeId: number,
+  service: FrameService = harness.sim.kvNode(nodeId).service,
+): Store {
   const { time, random } = harness.sim;
   const clock = new ProcessClock(time);
   const transport = new LocalTransport(service);
-  return new KeyValueClient({ transport, clock, keepAliveClock: clock, random, timeoutMs: LONG_TIMEOUT_MS }).as('utf8', 'utf8');
+  return new KeyValueClient({ transport, clock, keepAliveClock: clock, random, timeoutMs: LONG_TIMEOUT_MS }).as(
+    'utf8',
+    'utf8',
+  );
 }
 
 export async function scanValues(kv: Store, options: ScanOptions = {}): Promise<string[]> {
@@ -52,7 +62,8 @@ export async function backupValues({ client }: ShardedHarness): Promise<string[]
   return [...readBackupEntries(await buffer(client.backup())).values()].map(({ value }) => value);
 }
 
-const isSnapshotStep = (frame: Uint8Array, stepName: SnapshotStep['type']): boolean => Buffer.from(frame).includes(`"what":"${stepName}"`);
+const isSnapshotStep = (frame: Uint8Array, stepName: SnapshotStep['type']): boolean =>
+  Buffer.from(frame).includes(`"what":"${stepName}"`);
 
 /**
  * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
@@ -70,7 +81,12 @@ export function countSnapshotSteps({ sim }: ShardedHarness, stepName: SnapshotSt
  * Delays the next snapshot step of this kind to `nodeId` by `ms`. Resolves when the other nodes have completed that
  * step.
  */
-export async function delaySnapshotStep(harness: ShardedHarness, stepName: SnapshotStep['type'], nodeId: number, ms: number): Promise<void> {
+export async function delaySnapshotStep(
+  harness: ShardedHarness,
+  stepName: SnapshotStep['type'],
+  nodeId: number,
+  ms: number,
+): Promise<void> {
   const { hub } = harness.sim;
   hub.faultModel = (_from, to, frame) => {
     if (to !== nodeId || !isSnapshotStep(frame, stepName)) return { delays: [0.2], inOrder: true };

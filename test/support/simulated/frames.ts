@@ -1,9 +1,9 @@
 // Encodes request frames and decodes response frames, for tests that bypass the client.
 import type { EraftError } from '../../../ts/base/errors.js';
 import {
+  allocateWriteFrame,
   COMMAND,
   CommandBuffer,
-  allocateWriteFrame,
   stampRequest,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
@@ -57,7 +57,8 @@ export function writeFrame(scratch: CommandBuffer, options: WriteOptions = {}): 
   const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
   scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
-  if (options.session !== undefined) stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, 0);
+  if (options.session !== undefined)
+    stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, 0);
   stampRequest(frame, FRAME.write, options.request ?? 1, options.deadlineMs ?? 5000);
   return frame;
 }
@@ -72,7 +73,11 @@ export interface ReadOptions {
 export function readFrame(keys: readonly string[], options: ReadOptions = {}): Buffer {
   const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
-  const frame = scratch.frame(options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable, 0, options.minRevision ?? 0);
+  const frame = scratch.frame(
+    options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable,
+    0,
+    options.minRevision ?? 0,
+  );
   stampRequest(frame, FRAME.read, options.request ?? 1, options.deadlineMs ?? 5000);
   return frame;
 }

@@ -80,7 +80,10 @@ export class LogOracle {
     const bytes = Buffer.from(slab.buffer, slab.byteOffset, slab.length);
     for (let offset = start; offset < end; ) {
       const payloadEnd = offset + RECORD_HEADER_BYTES + bytes.readUInt32LE(offset + 4);
-      const entryId = { index: Number(bytes.readBigUInt64LE(offset + 16)), term: Number(bytes.readBigUInt64LE(offset + 24)) };
+      const entryId = {
+        index: Number(bytes.readBigUInt64LE(offset + 16)),
+        term: Number(bytes.readBigUInt64LE(offset + 24)),
+      };
       const checksum = bytes.readUInt32LE(offset);
       const key = `${entryId.index}/${entryId.term}`;
       const known = this.#contents.get(key);
@@ -88,7 +91,12 @@ export class LogOracle {
         const values = bytes.toString('latin1', offset + RECORD_HEADER_BYTES, payloadEnd).match(PROPOSED_VALUE) ?? [];
         this.#contents.set(key, { checksum, values });
         for (const value of values) this.#entryIds.set(value, entryId);
-      } else assert.equal(checksum, known.checksum, `two different entries have index ${entryId.index} and term ${entryId.term}`);
+      } else
+        assert.equal(
+          checksum,
+          known.checksum,
+          `two different entries have index ${entryId.index} and term ${entryId.term}`,
+        );
       offset = Math.ceil(payloadEnd / 8) * 8;
     }
   }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { BUILD } from '../../../ts/base/version.js';
 import { toJoinResult } from '../../../ts/embed/join.js';
-import type { JoinResult, JoinRequest } from '../../../ts/kv/kv-node.js';
+import type { JoinRequest, JoinResult } from '../../../ts/kv/kv-node.js';
 import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js';
 import { errorCodeOrKind, membersFrame } from './frames.js';
 import type { FrameClient, Simulation } from './simulation.js';
@@ -37,7 +37,11 @@ interface PendingJoin {
 
 /** Starts a new node, joins it to the cluster and returns its id. */
 export function joinNode(sim: Simulation, client: FrameClient, build = BUILD): Promise<number> {
-  return joinNodeWith(sim, async (joiningNode) => changeMembership(sim, client, { type: 'join', ...joiningNode }), build);
+  return joinNodeWith(
+    sim,
+    async (joiningNode) => changeMembership(sim, client, { type: 'join', ...joiningNode }),
+    build,
+  );
 }
 
 /** Like `joinNode`, but `sendJoinRequest` delivers the join request to the cluster. */

@@ -4,14 +4,14 @@
 // on one specific node, without forwarding or retries. `commitOne` corresponds to their `one`. A crash is harsher than
 // in the labs: it is a power failure, so unsynced writes are lost or torn.
 import assert from 'node:assert/strict';
-import type { PeerEvents } from '../../../ts/host/peers/events.js';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
+import type { PeerEvents } from '../../../ts/multiraft/peers/events.js';
 import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import type { Message, RaftNode } from '../../../ts/raft/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../../ts/transport/memory-network.js';
-import { LogOracle, type EntryId } from './log-oracle.js';
 import { CommitAttempt, type CommitOptions } from './commit-attempt.js';
 import { errorCodeOrKind, putFrame, readFrame } from './frames.js';
+import { type EntryId, LogOracle } from './log-oracle.js';
 import { FrameClient, Simulation } from './simulation.js';
 
 export interface RaftHarnessOptions {
@@ -207,7 +207,10 @@ export class RaftHarness implements AsyncDisposable {
       for (const id of this.ids) {
         if (!this.isConnected(id) || !this.isLeader(id)) continue;
         const { term } = this.raft(id);
-        assert.ok(!leaderByTerm.has(term), `nodes ${id} and ${leaderByTerm.get(term)} are both leaders of term ${term}\n${this.sim.describe()}`);
+        assert.ok(
+          !leaderByTerm.has(term),
+          `nodes ${id} and ${leaderByTerm.get(term)} are both leaders of term ${term}\n${this.sim.describe()}`,
+        );
         leaderByTerm.set(term, id);
       }
       const highestTerm = Math.max(0, ...leaderByTerm.keys());
@@ -298,10 +301,14 @@ export class RaftHarness implements AsyncDisposable {
    */
   verify(): void {
     const raft = this.raft(this.waitForLeader());
-    this.runUntil(() => this.ids.every((id) => this.log.appliedIndexOf(id) === raft.commit), 'all replicas to apply all committed entries');
+    this.runUntil(
+      () => this.ids.every((id) => this.log.appliedIndexOf(id) === raft.commit),
+      'all replicas to apply all committed entries',
+    );
     for (const { value, requestId } of this.#proposals) {
       const response = this.#client.responses.get(requestId);
-      if (response?.kind === 'written') assert.ok(this.log.isApplied(value), `${value} was acknowledged but never applied`);
+      if (response?.kind === 'written')
+        assert.ok(this.log.isApplied(value), `${value} was acknowledged but never applied`);
       if (response?.kind === 'error' && response.error.outcome === 'not-applied')
         assert.ok(!this.log.isApplied(value), `${value} was rejected as not applied, but was applied`);
     }
@@ -316,7 +323,11 @@ export class RaftHarness implements AsyncDisposable {
       assert.equal(response.kind, 'values');
       const storedValues = response.kind === 'values' ? response.values : [];
       keys.forEach((value, i) => {
-        assert.equal(storedValues[i] !== undefined, this.log.isApplied(value), `the store of node ${id} disagrees with the log about ${value}`);
+        assert.equal(
+          storedValues[i] !== undefined,
+          this.log.isApplied(value),
+          `the store of node ${id} disagrees with the log about ${value}`,
+        );
       });
     }
   }

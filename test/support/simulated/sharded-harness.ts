@@ -134,7 +134,9 @@ export class ShardedHarness implements AsyncDisposable {
     const dial = this.#network.dialerFor(this.#clients.length + 1, clock);
     const endpoints = this.sim.nodes.map(({ machineId }) => clientAddressOf(machineId));
     const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
-    const client = await this.runUntilDone(Client.connect(endpoints, { timeoutMs: LONG_TIMEOUT_MS, ...options }, environment));
+    const client = await this.runUntilDone(
+      Client.connect(endpoints, { timeoutMs: LONG_TIMEOUT_MS, ...options }, environment),
+    );
     this.#clients.push(client);
     return client;
   }
@@ -179,7 +181,9 @@ export class ShardedHarness implements AsyncDisposable {
 
   /** Joins a new node and returns its id. The placement controller moves replicas to it afterwards. */
   async addNode(): Promise<number> {
-    const id = await joinNodeWith(this.sim, (joiningNode) => this.runUntilDone(this.cluster.join(joiningNode), 'the join response'));
+    const id = await joinNodeWith(this.sim, (joiningNode) =>
+      this.runUntilDone(this.cluster.join(joiningNode), 'the join response'),
+    );
     this.#network.onNodeStarted(this.sim.node(id));
     return id;
   }
@@ -206,7 +210,9 @@ export class ShardedHarness implements AsyncDisposable {
     for (;;) {
       const configuration = await this.fetchShards();
       const { number, shards } = configuration;
-      const isFullyReplicated = shards.every(({ nodes, learners }) => nodes.length === replicaCount && learners.length === 0);
+      const isFullyReplicated = shards.every(
+        ({ nodes, learners }) => nodes.length === replicaCount && learners.length === 0,
+      );
       if (isFullyReplicated && number === previousNumber) return configuration;
       assert.ok(this.sim.time.now() < end, `the placement did not stabilize\n${this.sim.describe()}`);
       previousNumber = number;

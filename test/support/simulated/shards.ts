@@ -1,8 +1,8 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
-import type { Replica } from '../../../ts/host/replica.js';
 import type { PendingRequest } from '../../../ts/kv/pending-request.js';
 import type { Requester } from '../../../ts/kv/requester.js';
+import type { Replica } from '../../../ts/multiraft/replica.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import {
@@ -14,10 +14,16 @@ import {
 import type { Simulation } from './simulation.js';
 
 /** Runs the simulation until `condition` is true, and lets promises settle after each millisecond. */
-export async function runUntilAsync(sim: Simulation, condition: () => boolean, description: string, ms = 20_000): Promise<void> {
+export async function runUntilAsync(
+  sim: Simulation,
+  condition: () => boolean,
+  description: string,
+  ms = 20_000,
+): Promise<void> {
   const end = sim.time.now() + ms;
   while (!condition()) {
-    if (sim.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${description}\n${sim.describe()}`);
+    if (sim.time.now() > end)
+      throw new Error(`timed out after ${ms} ms waiting for: ${description}\n${sim.describe()}`);
     sim.run(1);
     await new Promise(setImmediate);
   }
@@ -46,7 +52,11 @@ export function pauseApply(sim: Simulation, nodeId: number, groupId: number): ()
 }
 
 /** Sends a placement request to a node, and returns the resulting configuration. Throws if the response is an error. */
-export async function requestPlacement(sim: Simulation, nodeId: number, request: PlacementRequest): Promise<Configuration> {
+export async function requestPlacement(
+  sim: Simulation,
+  nodeId: number,
+  request: PlacementRequest,
+): Promise<Configuration> {
   let response = null as Configuration | Error | null;
   const requester: Requester = {
     alive: true,

@@ -5,8 +5,8 @@ import { seededRandom } from '../../../ts/base/random.js';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { Cluster } from '../../simulation/cluster.js';
-import type { SimulatedNode } from '../../simulation/node.js';
 import { InvariantChecker } from '../../simulation/invariant-checker.js';
+import type { SimulatedNode } from '../../simulation/node.js';
 import { type DecodedResponse, decodeResponse } from './frames.js';
 
 export interface SimulationOptions {
@@ -27,7 +27,8 @@ export class Simulation extends Cluster {
     observer.addNodes(...this.nodes);
     observer.onChecked = (replica) => replica.pollRepair();
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
-    this.hub.onInvalidFrame = (from, to, error) => observer.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
+    this.hub.onInvalidFrame = (from, to, error) =>
+      observer.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
     this.hub.onDelivery = (from, to, frame) => this.recordInTrace(`${from}>${to}`, frame);
   }
 
@@ -65,7 +66,8 @@ export class Simulation extends Cluster {
   runUntil(condition: () => boolean, description: string, ms = 20_000): void {
     const end = this.time.now() + ms;
     while (!condition()) {
-      if (this.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${description}\n${this.describe()}`);
+      if (this.time.now() > end)
+        throw new Error(`timed out after ${ms} ms waiting for: ${description}\n${this.describe()}`);
       this.run(1);
     }
   }
@@ -109,7 +111,10 @@ export class FrameClient implements Requester {
   /** Sends a request, and runs the simulation until the response arrives. */
   call(nodeId: number, frame: Buffer): DecodedResponse {
     const requestId = this.send(nodeId, frame);
-    this.#simulation.runUntil(() => this.responses.has(requestId), `a response to request ${requestId} from node ${nodeId}`);
+    this.#simulation.runUntil(
+      () => this.responses.has(requestId),
+      `a response to request ${requestId} from node ${nodeId}`,
+    );
     const response = this.responses.get(requestId);
     if (response === undefined) throw new Error('no response');
     return response;

@@ -65,7 +65,8 @@ export class KeyBuffer {
   encode(index: number): Uint8Array {
     const bytes = this.#bytes;
     let offset = bytes.length;
-    for (let remaining = index; remaining > 0; remaining = Math.floor(remaining / 10)) bytes[--offset] = ASCII_ZERO + (remaining % 10);
+    for (let remaining = index; remaining > 0; remaining = Math.floor(remaining / 10))
+      bytes[--offset] = ASCII_ZERO + (remaining % 10);
     const digits = bytes.length - offset;
     if (digits < this.#digits) bytes.fill(ASCII_ZERO, bytes.length - this.#digits, offset);
     this.#digits = digits;

@@ -90,7 +90,8 @@ export class LoadGenerator {
   async run(): Promise<void> {
     const capacity = this.#plan.connections * this.#plan.inFlight;
     if (this.#plan.rate > 0) await this.#openLoop(capacity);
-    else await Promise.all(Array.from({ length: capacity }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))));
+    else
+      await Promise.all(Array.from({ length: capacity }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))));
   }
 
   stop(): void {

@@ -35,7 +35,12 @@ export function startInterval(): () => MeasuredInterval {
   };
 }
 
-export function buildResult(plan: BenchPlan, recorder: Recorder, interval: MeasuredInterval, backlogMax: number): BenchResult {
+export function buildResult(
+  plan: BenchPlan,
+  recorder: Recorder,
+  interval: MeasuredInterval,
+  backlogMax: number,
+): BenchResult {
   const operations = recorder.operations;
   const { seconds } = interval;
   return {
@@ -77,7 +82,9 @@ export function renderResult(result: BenchResult): string {
     lines.push(
       `fell behind schedule: up to ${numberFormat.format(result.backlogMax)} operations were queued by the in-flight limit (latencies include the wait)`,
     );
-  const errors = Object.entries(result.errors).map(([code, occurrences]) => `${code} ${numberFormat.format(occurrences)}`);
+  const errors = Object.entries(result.errors).map(
+    ([code, occurrences]) => `${code} ${numberFormat.format(occurrences)}`,
+  );
   lines.push(errors.length === 0 ? 'no errors' : `errors: ${errors.join(', ')}`);
   return `${lines.join('\n')}\n`;
 }

@@ -2,10 +2,10 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client, type ClientOptions } from '../../client/client.js';
 import type { Io } from '../io.js';
-import { prefillKeys, LoadGenerator } from './load-generator.js';
+import { LoadGenerator, prefillKeys } from './load-generator.js';
 import type { BenchPlan } from './plan.js';
 import { Recorder } from './recorder.js';
-import { type BenchResult, formatDuration, buildResult, startInterval } from './report.js';
+import { type BenchResult, buildResult, formatDuration, startInterval } from './report.js';
 
 /** The progress line on stderr. It is updated every second on a terminal, and printed every ten seconds otherwise. */
 class ProgressLine {

@@ -5,12 +5,12 @@ import { EraftError } from '../../base/errors.js';
 import { Client } from '../../client/client.js';
 import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { stopSignals } from '../signals.js';
 import { type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
+import { stopSignals } from '../signals.js';
 import { choosePorts } from './ports.js';
-import { type NodePlan, SupervisedNode } from './supervised-node.js';
 import { splitStore } from './split.js';
+import { type NodePlan, SupervisedNode } from './supervised-node.js';
 
 const NODES_DEFAULT = 3;
 const LEADER_POLL_MS = 200;
@@ -48,7 +48,8 @@ export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<Exi
     (nodePlan) =>
       new SupervisedNode(nodePlan, io.environment, {
         onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
-        onRestart: (id, cause, delayMs) => printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
+        onRestart: (id, cause, delayMs) =>
+          printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
         onStartupFailure: (id, exitCode) => {
           printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
           requestStop({ startupExitCode: exitCode as ExitCode });
@@ -137,7 +138,11 @@ function resolveNodeCount(plan: LocalClusterOptions, existingCount: number | und
   const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = plan;
   if (existingCount !== undefined && existingCount !== nodes) {
     const advice = `omit --nodes, or specify an empty directory with --data-dir`;
-    throw new UsageError(`cannot start ${nodes} nodes`, `${dataDir} contains the data of a cluster of ${existingCount} nodes`, advice);
+    throw new UsageError(
+      `cannot start ${nodes} nodes`,
+      `${dataDir} contains the data of a cluster of ${existingCount} nodes`,
+      advice,
+    );
   }
   if (clientPortBase !== 0 && peerPortBase !== 0 && Math.abs(clientPortBase - peerPortBase) < nodes) {
     throw new UsageError(
@@ -196,7 +201,7 @@ async function queryLeader(endpoints: readonly string[], token: string | undefin
       await client.close({ timeoutMs: 1 });
     }
   } catch (error) {
-    // the nodes are still starting
+    // The nodes are still starting.
     if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null;
     throw error;
   }

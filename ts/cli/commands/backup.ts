@@ -5,12 +5,12 @@ import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import { discardBackupFile, commitBackupFile, type BackupTarget, resolveBackupTarget } from '../backup-target.js';
+import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { backupTotals } from './inspect.js';
 import { type ClientFlags, withClient, withClientFlags } from './client-options.js';
+import { backupTotals } from './inspect.js';
 
 interface SnapshotFlags extends ClientFlags {
   readonly json?: boolean;
@@ -41,7 +41,10 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
   const target = resolveBackupTarget(destination, flags.force === true, io);
   if (target.kind === 'stream') {
     await withClient(flags, io, (client) => target.write(client.backup()));
-    await write(io.stderr, `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`);
+    await write(
+      io.stderr,
+      `eraft: backup written to ${target.name} but not verified; run eraft inspect on the saved file to verify it\n`,
+    );
     return EXIT.ok;
   }
   try {
@@ -88,9 +91,7 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
 }
 
 export function addBackupCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withClientFlags(
-    program.command('snapshot').description('take a snapshot on every node and compact the log up to it'),
-  )
+  withClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
     .option('--json', 'print JSON')
     .action((flags: SnapshotFlags) => run(() => snapshot(flags, io)));
   withClientFlags(
@@ -100,6 +101,9 @@ export function addBackupCommands(program: Command, io: Io, run: (action: Comman
       .description('save a copy of all data of a running cluster to a file'),
   )
     .option('-f, --force', 'overwrite the file if it exists')
-    .addHelpText('after', '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.')
+    .addHelpText(
+      'after',
+      '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.',
+    )
     .action((file: string, flags: BackupFlags) => run(() => backup(file, flags, io)));
 }

@@ -4,7 +4,15 @@ import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workl
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, parseInteger, withClientFlags } from './client-options.js';
+import {
+  type ClientFlags,
+  parseInteger,
+  resolveEndpoints,
+  resolveTimeout,
+  resolveTls,
+  resolveToken,
+  withClientFlags,
+} from './client-options.js';
 
 interface BenchFlags extends ClientFlags {
   readonly connections: string;
@@ -80,7 +88,11 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .description('benchmark a cluster; writes numbered keys and does not delete them afterwards')
     .option('--connections <number>', 'number of connections, each with its own client', '8')
     .option('--in-flight <number>', 'operations in flight per connection; with --rate, the upper limit', '64')
-    .option('--rate <number>', 'operations per second (open loop); 0 sends the next operation after each response (closed loop)', '0')
+    .option(
+      '--rate <number>',
+      'operations per second (open loop); 0 sends the next operation after each response (closed loop)',
+      '0',
+    )
     .option('--duration <seconds>', 'duration of the measurement', '10')
     .option('--warmup <seconds>', 'duration of the warm-up before the measurement', '2')
     .option('--keys <number>', 'number of distinct keys', '10000')

@@ -31,7 +31,9 @@ const DAYS_MAX = 3_650;
 
 function nodeCertificateRequest(id: number, hostLists: readonly string[]): CertificateRequest {
   const hosts = hostLists.flatMap((list) => list.split(','));
-  const invalidHost = hosts.find((host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)));
+  const invalidHost = hosts.find(
+    (host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)),
+  );
   if (invalidHost === undefined)
     return { baseName: `node-${id}`, name: nodeCommonName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
   throw new UsageError(
@@ -50,13 +52,20 @@ function clientCertificateRequest(name: string): CertificateRequest {
   );
 }
 
-async function createCertificates(requests: readonly CertificateRequest[], createCa: boolean, flags: CertFlags, io: Io): Promise<ExitCode> {
+async function createCertificates(
+  requests: readonly CertificateRequest[],
+  createCa: boolean,
+  flags: CertFlags,
+  io: Io,
+): Promise<ExitCode> {
   const { dir, force } = flags;
   const days = parseInteger('--days', flags.days, 1, DAYS_MAX);
   const baseNames = [...(createCa ? ['ca'] : []), ...requests.map(({ baseName }) => baseName)];
   const existingPath = baseNames.flatMap((baseName) => certAndKeyPaths(dir, baseName)).find((path) => existsSync(path));
   if (existingPath !== undefined && force !== true) {
-    const advice = createCa ? 'use eraft cert node to add a certificate, or choose another --dir' : 'to renew it, add --force';
+    const advice = createCa
+      ? 'use eraft cert node to add a certificate, or choose another --dir'
+      : 'to renew it, add --force';
     throw new UsageError(`${existingPath} exists`, 'it may be in use', advice);
   }
   const { createAuthority, issueCertificate } = await import('../certificate-authority.js');
@@ -71,7 +80,10 @@ async function createCertificates(requests: readonly CertificateRequest[], creat
     await write(io.stdout, `${item.baseName}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
   }
   if (createCa)
-    await write(io.stdout, `clients: --tls-ca ${ca}\nDo not copy ${caKey} to the nodes: it can issue certificates for the cluster.\n`);
+    await write(
+      io.stdout,
+      `clients: --tls-ca ${ca}\nDo not copy ${caKey} to the nodes: it can issue certificates for the cluster.\n`,
+    );
   return EXIT.ok;
 }
 
@@ -106,7 +118,8 @@ async function loadAuthority(dir: string): Promise<CertAndKey> {
   try {
     const [bundle = '', key = ''] = await Promise.all(certAndKeyPaths(dir, 'ca').map((path) => readFile(path, 'utf8')));
     const privateKey = createPrivateKey(key);
-    if (privateKey.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
+    if (privateKey.asymmetricKeyDetails?.namedCurve !== 'prime256v1')
+      throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
     const cert = bundle.split(/(?=-----BEGIN)/).find((item) => new X509Certificate(item).checkPrivateKey(privateKey));
     if (cert === undefined) throw new Error('ca.key does not match any certificate in ca.crt');
     return { cert, key };
@@ -153,10 +166,19 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
     .argument('<hosts...>', 'the host names and IP addresses at which the node is reached')
     .option('--force', 'overwrite an existing certificate')
     .action((id: string, hosts: string[], flags: CertFlags) =>
-      run(() => createCertificates([nodeCertificateRequest(parseInteger('the node id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
+      run(() =>
+        createCertificates(
+          [nodeCertificateRequest(parseInteger('the node id', id, 1, UINT32_MAX), hosts)],
+          false,
+          flags,
+          io,
+        ),
+      ),
     );
   addSubcommand('client', 'create a client certificate')
     .argument('<name>', 'the name of the user that the client authenticates as')
     .option('--force', 'overwrite an existing certificate')
-    .action((name: string, flags: CertFlags) => run(() => createCertificates([clientCertificateRequest(name)], false, flags, io)));
+    .action((name: string, flags: CertFlags) =>
+      run(() => createCertificates([clientCertificateRequest(name)], false, flags, io)),
+    );
 }

@@ -38,7 +38,10 @@ export function withClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS
     .option('--tls-ca <path>', 'connect with TLS, trusting this certificate authority (ERAFT_TLS_CA)')
     .option('--tls-cert <path>', 'client certificate (ERAFT_TLS_CERT)')
     .option('--tls-key <path>', 'private key of the client certificate (ERAFT_TLS_KEY)')
-    .option('--token <token>', 'authentication token (ERAFT_TOKEN); other users of this machine can see command-line arguments')
+    .option(
+      '--token <token>',
+      'authentication token (ERAFT_TOKEN); other users of this machine can see command-line arguments',
+    )
     .option('--token-file <path>', 'read the token from a file (ERAFT_TOKEN_FILE)')
     .option('--timeout <ms>', `timeout in milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
 }
@@ -103,7 +106,11 @@ export function parseInteger(name: string, text: string, min: number, max = Numb
 export function parseOddCount(name: string, text: string): number {
   const count = parseInteger(name, text, 1, VOTERS_MAX);
   if (count % 2 === 1) return count;
-  throw new UsageError(`invalid value ${count} for ${name}`, 'an even number tolerates no more failures than the odd number below it', 'use an odd number');
+  throw new UsageError(
+    `invalid value ${count} for ${name}`,
+    'an even number tolerates no more failures than the odd number below it',
+    'use an odd number',
+  );
 }
 
 /** Connects a client, runs `action`, and closes the client. */
@@ -206,7 +213,11 @@ export function explainForbiddenRange(cause: unknown, { prefix, from, to }: Rang
 /** Reads a value from the argument, from standard input (if the argument is `-`), or from a file. */
 export async function readValue(text: string | undefined, file: string | undefined, io: Io): Promise<Uint8Array> {
   if (text !== undefined && file !== undefined) {
-    throw new UsageError('a value argument and --file cannot be combined', 'both specify the value', 'remove one of them');
+    throw new UsageError(
+      'a value argument and --file cannot be combined',
+      'both specify the value',
+      'remove one of them',
+    );
   }
   if (file !== undefined) return readValueFile(file);
   if (text === undefined) {

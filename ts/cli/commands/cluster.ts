@@ -10,8 +10,14 @@ import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { runClusterChange } from '../progress.js';
+import {
+  type ClientFlags,
+  DEFAULT_TIMEOUT_MS,
+  parseInteger,
+  parseOddCount,
+  withClientFlags,
+} from './client-options.js';
 import { formatConfiguration } from './shard.js';
-import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
 
 interface ClusterFlags {
   readonly nodes?: string;
@@ -86,12 +92,19 @@ const SETTINGS = {
     const count = parseOddCount('replicas', value);
     return async ({ cluster }) => {
       const configuration = await cluster.setReplicas(count);
-      await write(io.stderr, 'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n');
+      await write(
+        io.stderr,
+        'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
+      );
       return formatConfiguration(configuration, true);
     };
   },
   'split-size': splitLimitSetting('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),
-  'split-load': splitLimitSetting('load', integer(SPLIT_LIMITS_MIN.load), 'specify operations per second, such as 50000, or off'),
+  'split-load': splitLimitSetting(
+    'load',
+    integer(SPLIT_LIMITS_MIN.load),
+    'specify operations per second, such as 50000, or off',
+  ),
 } satisfies Record<string, SettingParser>;
 const SETTINGS_HELP =
   'replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off';
@@ -104,12 +117,11 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
     .option('--shards <count>', 'number of shards; the ranges are even for keys that start with a-z or 0-9', '1')
     .option('--data-dir <path>', 'directory for the data of all nodes', io.environment.ERAFT_DATA_DIR ?? './eraft-data')
     .option('--client-port-base <port>', 'first of the consecutive client ports; 0 picks free ports', '2460')
+    .option('--peer-port-base <port>', 'first of the consecutive peer ports; 0 picks free ports', '2470')
     .option(
-      '--peer-port-base <port>',
-      'first of the consecutive peer ports; 0 picks free ports',
-      '2470',
+      '--redis-port-base <port>',
+      'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports',
     )
-    .option('--redis-port-base <port>', 'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports')
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   withClientFlags(command.command('set'))

@@ -15,7 +15,9 @@ function listCompletions(program: Command): CommandCompletion[] {
   return program.commands.map((command) => ({
     name: command.name(),
     description: command.description(),
-    candidates: [...new Set([...command.commands.map((subcommand) => subcommand.name()), ...collectFlags(command), '--help'])],
+    candidates: [
+      ...new Set([...command.commands.map((subcommand) => subcommand.name()), ...collectFlags(command), '--help']),
+    ],
   }));
 }
 
@@ -49,7 +51,9 @@ function zshScript(completions: readonly CommandCompletion[]): string {
   const names = completions
     .map(({ name, description }) => `    '${name}:${description.replaceAll("'", '').replaceAll(':', ' -')}'`)
     .join('\n');
-  const cases = completions.map(({ name, candidates }) => `    ${name}) compadd -- ${candidates.join(' ')} ;;`).join('\n');
+  const cases = completions
+    .map(({ name, candidates }) => `    ${name}) compadd -- ${candidates.join(' ')} ;;`)
+    .join('\n');
   return `#compdef eraft
 # eraft completion for zsh: eraft completion zsh > "\${fpath[1]}/_eraft"
 _eraft() {

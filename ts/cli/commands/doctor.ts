@@ -1,8 +1,8 @@
 // `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
 import type { Command } from 'commander';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
-import { describeNetworkError } from '../../base/network-errors.js';
 import { formatCount } from '../../base/format.js';
+import { describeNetworkError } from '../../base/network-errors.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
@@ -10,8 +10,15 @@ import { describeTlsError } from '../../tls/error-messages.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { type Io, formatTable, write } from '../io.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClientFlags } from './client-options.js';
+import { formatTable, type Io, write } from '../io.js';
+import {
+  type ClientFlags,
+  resolveEndpoints,
+  resolveTimeout,
+  resolveTls,
+  resolveToken,
+  withClientFlags,
+} from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 const DISCOVERED_NODES_MAX = 256;
@@ -31,13 +38,22 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
     if (status === 200) return { address, status: parseClusterStatus(body) };
     const { code = 'ERAFT_FAILED', message = `it responded with HTTP status ${status}` } = parseErrorBody(body);
     const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
-    return { address, failure: String(message), ...(isClientError && { clientError: new EraftError(code, String(message)) }) };
+    return {
+      address,
+      failure: String(message),
+      ...(isClientError && { clientError: new EraftError(code, String(message)) }),
+    };
   } catch (error) {
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
       return { address, failure: error.message, clientError: error };
-    if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
+    if ((error as Error).name === 'AbortError')
+      return { address, failure: `no response within ${options.timeoutMs} ms` };
     const tlsFailure = describeTlsError(error);
-    return { address, failure: tlsFailure ?? describeNetworkError(error as Error), isTlsFailure: tlsFailure !== undefined };
+    return {
+      address,
+      failure: tlsFailure ?? describeNetworkError(error as Error),
+      isTlsFailure: tlsFailure !== undefined,
+    };
   }
 }
 
@@ -68,7 +84,8 @@ async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOpt
 }
 
 function formatDiagnosis({ checks, findings }: Diagnosis): string {
-  const formatState = (state: string): string => (state === 'critical' || state === 'warning' ? state.toUpperCase() : state);
+  const formatState = (state: string): string =>
+    state === 'critical' || state === 'warning' ? state.toUpperCase() : state;
   const problems = findings.filter(({ severity }) => severity !== 'note').length;
   const lines = [
     ...formatTable(checks.map(({ name, state, observed }) => [formatState(state), name, observed])),

@@ -4,15 +4,15 @@ import { toJsonBytes } from '../../base/bytes.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type {
-  InspectionResult,
   InspectedBackup,
   InspectedLog,
   InspectedSnapshot,
   InspectedStoreGroup,
+  InspectionResult,
 } from '../../storage/offline-tools.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import { resolveRealPath, type Io, write } from '../io.js';
+import { type Io, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 
 type Field = readonly [name: string, value: string | number];
@@ -41,8 +41,11 @@ function formatFeatureLevel(conf: string): string {
 }
 
 /** Sums the snapshots of a backup. The shard and key counts exclude a group that holds only cluster metadata. */
-export function backupTotals(shards: readonly InspectedSnapshot[]): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
-  const sum = (select: (shard: InspectedSnapshot) => number): number => shards.reduce((total, item) => total + select(item), 0);
+export function backupTotals(
+  shards: readonly InspectedSnapshot[],
+): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
+  const sum = (select: (shard: InspectedSnapshot) => number): number =>
+    shards.reduce((total, item) => total + select(item), 0);
   const revision = Math.max(...shards.map((shard) => shard.revision));
   const count = shards.filter(({ system }) => !system).length;
   return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };

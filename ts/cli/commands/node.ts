@@ -5,9 +5,15 @@ import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT } from '../exit.js';
-import { type Io, formatTable, write } from '../io.js';
+import { formatTable, type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
-import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
+import {
+  type ClientFlags,
+  DEFAULT_TIMEOUT_MS,
+  parseInteger,
+  parseOddCount,
+  withClientFlags,
+} from './client-options.js';
 
 interface NodeFlags extends ClientFlags {
   readonly json?: boolean;
@@ -17,7 +23,8 @@ const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft no
 
 function evenVotersWarning(voters: number): string {
   const failures = voters / 2 - 1;
-  const tolerance = failures === 0 ? 'tolerates no failure' : `tolerates no more failures (${failures}) than one with ${voters - 1}`;
+  const tolerance =
+    failures === 0 ? 'tolerates no failure' : `tolerates no more failures (${failures}) than one with ${voters - 1}`;
   return `eraft: a cluster with ${voters} voters ${tolerance}; add a node${voters > 2 ? ' or remove one' : ''}\n`;
 }
 
@@ -42,8 +49,16 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     readonly execute: (client: Client) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };
-  const addSubcommand = (usage: string, description: string, parseArguments: ArgumentParser, timeoutMs = DEFAULT_TIMEOUT_MS): void => {
-    const command = withClientFlags(node.command(usage).description(description), timeoutMs).option('--json', 'print JSON');
+  const addSubcommand = (
+    usage: string,
+    description: string,
+    parseArguments: ArgumentParser,
+    timeoutMs = DEFAULT_TIMEOUT_MS,
+  ): void => {
+    const command = withClientFlags(node.command(usage).description(description), timeoutMs).option(
+      '--json',
+      'print JSON',
+    );
     command.action(() =>
       run(async () => {
         const flags = command.opts<NodeFlags>();
@@ -73,7 +88,8 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
   };
   const setVoters: ArgumentParser = (argument = '') => {
     const count = parseOddCount('<count>', argument);
-    const warning = (voters: number): string => (voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : '');
+    const warning = (voters: number): string =>
+      voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : '';
     return { execute: (client) => client.cluster.setVoters(count), warning };
   };
   const removeHelp = 'move all shards off a node, then remove it; its id can never be used again';
@@ -82,5 +98,10 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
   addSubcommand('remove <id>', removeHelp, remove, CLUSTER_CHANGE_TIMEOUT_MS);
   addSubcommand('replace <id> <by>', replaceHelp, replace, CLUSTER_CHANGE_TIMEOUT_MS);
   addSubcommand('lead <id>', 'transfer leadership to a node, which keeps it until it stops or is partitioned', lead);
-  addSubcommand('voters <count>', 'set the target number of voting nodes: 1, 3, 5, …', setVoters, CLUSTER_CHANGE_TIMEOUT_MS);
+  addSubcommand(
+    'voters <count>',
+    'set the target number of voting nodes: 1, 3, 5, …',
+    setVoters,
+    CLUSTER_CHANGE_TIMEOUT_MS,
+  );
 }

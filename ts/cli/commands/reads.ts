@@ -8,12 +8,12 @@ import { type Io, write } from '../io.js';
 import {
   type ClientFlags,
   type EncodingFlags,
-  parseOutputEncoding,
   explainForbiddenRange,
-  parseKey,
-  type RangeFlags,
-  parseRange,
   parseInteger,
+  parseKey,
+  parseOutputEncoding,
+  parseRange,
+  type RangeFlags,
   withClient,
   withClientFlags,
   withRangeFlags,
@@ -33,7 +33,11 @@ interface ScanFlags extends ReadFlags, RangeFlags {
 
 function withReadFlags(command: Command): Command {
   return withClientFlags(command)
-    .option('--consistency <kind>', 'linearizable reads the latest data; stale reads the local copy on the contacted node', 'linearizable')
+    .option(
+      '--consistency <kind>',
+      'linearizable reads the latest data; stale reads the local copy on the contacted node',
+      'linearizable',
+    )
     .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print JSON, including the revision')

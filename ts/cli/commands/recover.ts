@@ -6,7 +6,7 @@ import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { resolveRealPath, type Io, write } from '../io.js';
+import { type Io, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 
 interface RecoverFlags {
@@ -18,7 +18,9 @@ interface RecoverFlags {
 }
 
 function formatSurvivor(dir: string, survivor: Survivor): string {
-  const others = survivor.peers.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
+  const others = survivor.peers.map(
+    ({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`,
+  );
   const lines = [
     ['directory', dir],
     ['cluster', survivor.clusterId || 'unknown'],
@@ -99,6 +101,9 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('-y, --yes', 'do not prompt for confirmation')
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
-    .addHelpText('after', '\nBefore you run this, read about recovering from the loss of a quorum in docs/operations.md.')
+    .addHelpText(
+      'after',
+      '\nBefore you run this, read about recovering from the loss of a quorum in docs/operations.md.',
+    )
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

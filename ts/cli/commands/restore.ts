@@ -2,16 +2,16 @@
 import { existsSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
-import { type FeatureLevel, toBuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
+import { checkBuildNotTooOld, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import { BUILD } from '../../base/version.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import type { Peers } from '../config/option-types.js';
 import { loadSettings } from '../config/load.js';
+import type { Peers } from '../config/option-types.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { resolveRealPath, type Io, write } from '../io.js';
+import { type Io, resolveRealPath, write } from '../io.js';
 import { backupTotals } from './inspect.js';
 
 interface RestoreFlags extends Readonly<Record<string, unknown>> {
@@ -35,7 +35,11 @@ function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): Restore
   const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG });
   const settingValue = <T>(name: string): T => settings.get(name)?.value as T;
   if (settings.get('dataDir')?.source === 'default')
-    throw new UsageError('no data directory was specified', 'restore creates a new data directory and does not use the default path', 'specify --data-dir or --config');
+    throw new UsageError(
+      'no data directory was specified',
+      'restore creates a new data directory and does not use the default path',
+      'specify --data-dir or --config',
+    );
   if (settingValue('join') !== undefined)
     throw new UsageError(
       `cannot restore a node that has the join option (${settings.get('join')?.source})`,
@@ -45,7 +49,13 @@ function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): Restore
   const id = settingValue<number>('id');
   const peers = Object.keys(settingValue<Peers | undefined>('peers') ?? {}).map(Number);
   const nodeIds = peers.length === 0 ? [id] : peers;
-  if (nodeIds.includes(id)) return { dataDir: settingValue('dataDir'), id, nodeIds, bootstrapId: computeBootstrapId(settingValue('clusterName'), nodeIds) };
+  if (nodeIds.includes(id))
+    return {
+      dataDir: settingValue('dataDir'),
+      id,
+      nodeIds,
+      bootstrapId: computeBootstrapId(settingValue('clusterName'), nodeIds),
+    };
   throw new UsageError(
     `node ${id} is not among the peers ${nodeIds.join(', ')}`,
     '--peers must list every node, including this one',
@@ -74,7 +84,10 @@ function chooseFeatureLevel(shards: readonly InspectedSnapshot[]): FeatureLevel 
   const required = levels.reduce((a, b) => (b.number > a.number ? b : a), BUILD.levels[0]);
   const level = BUILD.levels.find(({ number }) => number >= required.number);
   if (level !== undefined) return level;
-  throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${checkBuildNotTooOld(required, toBuildInfo(BUILD))}`);
+  throw new EraftError(
+    'ERAFT_VERSION',
+    `the backup cannot be restored: ${checkBuildNotTooOld(required, toBuildInfo(BUILD))}`,
+  );
 }
 
 /**
@@ -99,15 +112,21 @@ function explainDiskError(cause: unknown, dir: string): unknown {
 async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitCode> {
   const target = resolveRestoreTarget(flags, io);
   if (file === '-' || (existsSync(file) && statSync(file).isFIFO()))
-    throw new UsageError('cannot restore from a pipe', 'the backup is read twice: to verify it and to restore it', 'save it to a file first');
+    throw new UsageError(
+      'cannot restore from a pipe',
+      'the backup is read twice: to verify it and to restore it',
+      'save it to a file first',
+    );
   const path = resolveRealPath(file);
   const shards = await verifyBackup(path);
   const { restoreDataDir } = await import('../../storage/offline-tools.js');
   const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(shards)));
   const dir = resolveRealPath(target.dataDir);
-  await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch((error: unknown) => {
-    throw explainDiskError(error, dir);
-  });
+  await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch(
+    (error: unknown) => {
+      throw explainDiskError(error, dir);
+    },
+  );
   const otherNodesHint =
     target.nodeIds.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
   const { keys, revision } = backupTotals(shards);

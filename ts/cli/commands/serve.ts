@@ -1,7 +1,7 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
-import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../config/load.js';
-import { flagName, type OptionGroup, OPTIONS } from '../config/options.js';
+import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
+import { flagName, OPTIONS, type OptionGroup } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
@@ -44,10 +44,15 @@ export function addServeCommand(program: Command, io: Io, run: (action: CommandA
     .option('-c, --config <path>', 'read options from a TOML or JSON file (ERAFT_CONFIG)')
     .option('--print-config', 'print the value and the source of every option, then exit')
     .option('--json', 'with --print-config, print JSON')
-    .addOption(new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp());
+    .addOption(
+      new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp(),
+    );
   for (const { name, type, description, group, default: defaultValue } of OPTIONS) {
     const text = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
-    const flag = new Flag(`${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`, text);
+    const flag = new Flag(
+      `${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`,
+      text,
+    );
     if (type.repeatable === true)
       flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));
     command.addOption(flag.helpGroup(HELP_HEADINGS[group]));

@@ -9,7 +9,7 @@ import { EXIT, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
-import { type ClientFlags, parseKey, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
+import { type ClientFlags, DEFAULT_TIMEOUT_MS, parseInteger, parseKey, withClientFlags } from './client-options.js';
 
 interface ShardFlags extends ClientFlags {
   readonly json?: boolean;
@@ -42,13 +42,19 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
 }
 
 export function addShardCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  const shard = program
-    .command('shard')
-    .description('list and split shards, and control their placement');
+  const shard = program.command('shard').description('list and split shards, and control their placement');
   /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
   type ArgumentParser = (flags: ShardFlags, argument: readonly string[]) => (client: Client) => Promise<Configuration>;
-  const addSubcommand = (usage: string, description: string, parseArguments: ArgumentParser, timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS): Command => {
-    const command = withClientFlags(shard.command(usage).description(description), timeoutMs).option('--json', 'print JSON');
+  const addSubcommand = (
+    usage: string,
+    description: string,
+    parseArguments: ArgumentParser,
+    timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS,
+  ): Command => {
+    const command = withClientFlags(shard.command(usage).description(description), timeoutMs).option(
+      '--json',
+      'print JSON',
+    );
     return command.action(() =>
       run(async () => {
         const flags = command.opts<ShardFlags>();
@@ -100,6 +106,11 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     '--force',
     'allow fewer than three nodes',
   );
-  addSubcommand('lead <shard> <node>', 'make one of the nodes of a shard its preferred leader', lead, DEFAULT_TIMEOUT_MS);
+  addSubcommand(
+    'lead <shard> <node>',
+    'make one of the nodes of a shard its preferred leader',
+    lead,
+    DEFAULT_TIMEOUT_MS,
+  );
   addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release);
 }

@@ -2,14 +2,22 @@
 
 import type { Command } from 'commander';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
-import { formatSplitLimits, blockedTransactionWarnings, unsplitShardWarnings } from '../../doctor/shard-messages.js';
+import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { formatBytes, type Io, formatTable, write } from '../io.js';
-import { hasLostQuorum, formatShardTable } from '../shard-table.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClient, withClientFlags } from './client-options.js';
+import { formatBytes, formatTable, type Io, write } from '../io.js';
+import { formatShardTable, hasLostQuorum } from '../shard-table.js';
+import {
+  type ClientFlags,
+  resolveEndpoints,
+  resolveTimeout,
+  resolveTls,
+  resolveToken,
+  withClient,
+  withClientFlags,
+} from './client-options.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
@@ -40,7 +48,9 @@ function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] 
     formatNumber(appliedIndex),
     formatBytes(logBytes),
     formatBytes(storeBytes),
-    ...(isSharded ? [formatNumber(node.shardsHeld), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)] : []),
+    ...(isSharded
+      ? [formatNumber(node.shardsHeld), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)]
+      : []),
   ];
 }
 
@@ -55,10 +65,12 @@ function statusWarnings(status: ClusterStatus): string[] {
     ...blockedTransactionWarnings(status),
   ];
   for (const { id, problem, diskFull, tls, peers = [] } of nodes) {
-    if (tls?.problem !== undefined) lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
+    if (tls?.problem !== undefined)
+      lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
     if (tls?.optional) lines.push(`node ${id}: TLS is optional, and ${tls.plainConnections} connections do not use it`);
     if (problem !== undefined) lines.push(`node ${id}: ${problem}`);
-    if (diskFull === true) lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
+    if (diskFull === true)
+      lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
     for (const { id: peer, replicationState, beyondRetention, refused, unreachable } of peers) {
       if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
       if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);
@@ -92,7 +104,9 @@ function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
 function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: ClusterStatus): string[] {
   // A node cannot be removed while a shard has no leader.
   if (learners.length === 0 || shards.some(({ leader }) => !leader)) return [];
-  const unreachable = nodes.filter(({ id, reachable }) => !reachable && !learners.includes(id) && !isConnectedToAnyNode(id, nodes));
+  const unreachable = nodes.filter(
+    ({ id, reachable }) => !reachable && !learners.includes(id) && !isConnectedToAnyNode(id, nodes),
+  );
   return unreachable.map(
     ({ id }) =>
       `node ${id} is a voter and is unreachable: start it, or run eraft node remove ${id} so that another node becomes a voter`,
@@ -128,7 +142,11 @@ function shardLines({ shards = [], shardCount = 0, nodes }: ClusterStatus): stri
   ].join(', ');
   if (shardCount <= SHARDS_SHOWN_MAX) return ['', counts, ...formatShardTable(shards, true, unreachable)];
   const notable = [...new Set([...unavailable, ...leaderless, ...moving])].slice(0, SHARDS_SHOWN_MAX);
-  return ['', `${counts}; eraft shard list shows all`, ...(notable.length > 0 ? formatShardTable(notable, true, unreachable) : [])];
+  return [
+    '',
+    `${counts}; eraft shard list shows all`,
+    ...(notable.length > 0 ? formatShardTable(notable, true, unreachable) : []),
+  ];
 }
 
 function limitLines({ shards, splitLimits }: ClusterStatus): string[] {
@@ -181,7 +199,9 @@ export function mergeStatuses(statuses: readonly ClusterStatus[]): ClusterStatus
   if (best === undefined) return undefined;
   const sameCluster = statuses.filter(({ clusterId }) => clusterId === best.clusterId || clusterId === '');
   const reachableNodes = sameCluster.flatMap(({ nodes }) => nodes).filter(({ reachable }) => reachable);
-  const nodes = best.nodes.map((node) => (node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node)));
+  const nodes = best.nodes.map((node) =>
+    node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node),
+  );
   return { ...best, nodes };
 }
 
@@ -197,8 +217,12 @@ async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<C
 }
 
 async function status(flags: StatusFlags, io: Io): Promise<ExitCode> {
-  const clusterStatus = (await fetchStatusOverHttp(flags, io)) ?? (await withClient(flags, io, (client) => client.status()));
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(clusterStatus, null, 2)}\n` : formatStatus(clusterStatus));
+  const clusterStatus =
+    (await fetchStatusOverHttp(flags, io)) ?? (await withClient(flags, io, (client) => client.status()));
+  await write(
+    io.stdout,
+    flags.json === true ? `${JSON.stringify(clusterStatus, null, 2)}\n` : formatStatus(clusterStatus),
+  );
   return EXIT.ok;
 }
 

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, UsageError } from '../exit.js';
-import { type Io, formatTable, write } from '../io.js';
+import { formatTable, type Io, write } from '../io.js';
 import { type ClientFlags, parseInteger, withClient, withClientFlags } from './client-options.js';
 
 const QUOTA_FLAGS = {
@@ -18,7 +18,10 @@ const EXPIRES_OPTION = [
   'lifetime of the token, such as 90d, 12h, 5m or 30s (default: it never expires)',
 ] as const;
 
-interface UserFlags extends ClientFlags, Partial<Omit<Rights, 'limits'>>, Partial<Record<keyof typeof QUOTA_FLAGS, string>> {
+interface UserFlags
+  extends ClientFlags,
+    Partial<Omit<Rights, 'limits'>>,
+    Partial<Record<keyof typeof QUOTA_FLAGS, string>> {
   readonly expires?: string;
   readonly retire?: string;
   readonly json?: boolean;
@@ -37,7 +40,11 @@ type ArgumentParser = (flags: UserFlags, name: string, id: string) => (users: Us
 function withPermissionFlags(command: Command): Command {
   const collect = (prefix: string, previous: string[] = []): string[] => [...previous, prefix];
   command
-    .option('--read <prefix>', "allow reading and watching keys with this prefix ('' for all keys); can be repeated", collect)
+    .option(
+      '--read <prefix>',
+      "allow reading and watching keys with this prefix ('' for all keys); can be repeated",
+      collect,
+    )
     .option('--write <prefix>', 'allow reading and writing keys with this prefix; can be repeated', collect)
     .option('--monitor', 'allow viewing metrics, status, nodes and shards')
     .option('--admin', 'allow all operations')
@@ -68,7 +75,11 @@ function parseTokenTimes({ expires, retire }: UserFlags): TokenTimes {
     const [, count, unit = ''] = /^(\d{1,4})([smhd])$/.exec(text) ?? [];
     if (Number(count) >= min) return Number(count) * (UNIT_MS[unit] ?? 0);
     const reason = `it must be a number from ${min} to 9999 with a unit`;
-    throw new UsageError(`invalid value ${JSON.stringify(text)} for ${flag}`, reason, 'use a duration such as 90d, 12h, 5m or 30s');
+    throw new UsageError(
+      `invalid value ${JSON.stringify(text)} for ${flag}`,
+      reason,
+      'use a duration such as 90d, 12h, 5m or 30s',
+    );
   };
   return { ttlMs: parseDuration('--expires', expires, 1), retireMs: parseDuration('--retire', retire, 0) };
 }
@@ -106,7 +117,11 @@ function issuedTokenOutput(name: string, issued: IssuedToken): CommandOutput {
 
 function whoamiOutput(identity: Whoami): CommandOutput {
   const text = formatUsers([{ ...identity, tokens: identity.token === null ? [] : [identity.token] }]);
-  return { json: identity, text, ...(identity.authenticated ? {} : { notice: 'this node runs without access control (--auth)' }) };
+  return {
+    json: identity,
+    text,
+    ...(identity.authenticated ? {} : { notice: 'this node runs without access control (--auth)' }),
+  };
 }
 
 const successOutput = (notice: string): CommandOutput => ({ json: { ok: true }, text: '', notice });
@@ -114,7 +129,11 @@ const successOutput = (notice: string): CommandOutput => ({ json: { ok: true }, 
 const add: ArgumentParser = (flags, name) => {
   const [permissions, times] = [parsePermissions(flags), parseTokenTimes(flags)];
   if (permissions.certificate && times.ttlMs !== undefined)
-    throw new UsageError('--certificate and --expires cannot be combined', 'no token is issued for a user that is added with --certificate', 'remove --expires');
+    throw new UsageError(
+      '--certificate and --expires cannot be combined',
+      'no token is issued for a user that is added with --certificate',
+      'remove --expires',
+    );
   return async (users) => {
     const user = await users.add(name, permissions);
     return permissions.certificate ? userOutput(user) : issuedTokenOutput(name, await users.issue(name, times));
@@ -132,8 +151,10 @@ const token: ArgumentParser = (flags, name) => {
 };
 
 const list: ArgumentParser = () => (users) => users.list().then((json) => ({ json, text: formatUsers(json) }));
-const revoke: ArgumentParser = (_, name, id) => (users) => users.revoke(name, id).then(() => successOutput(`revoked token ${id}`));
-const remove: ArgumentParser = (_, name) => (users) => users.remove(name).then(() => successOutput(`removed user ${name}`));
+const revoke: ArgumentParser = (_, name, id) => (users) =>
+  users.revoke(name, id).then(() => successOutput(`revoked token ${id}`));
+const remove: ArgumentParser = (_, name) => (users) =>
+  users.remove(name).then(() => successOutput(`removed user ${name}`));
 const whoami: ArgumentParser = () => (users) => users.whoami().then(whoamiOutput);
 
 export function addUserCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
@@ -152,13 +173,18 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
     );
   };
   addSubcommand('list', 'list all users', list);
-  withPermissionFlags(addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add)).option(
-    ...EXPIRES_OPTION,
+  withPermissionFlags(
+    addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add),
+  ).option(...EXPIRES_OPTION);
+  withPermissionFlags(
+    addSubcommand('set <name>', 'replace all permissions and quotas of a user; its tokens remain valid', set),
   );
-  withPermissionFlags(addSubcommand('set <name>', 'replace all permissions and quotas of a user; its tokens remain valid', set));
   addSubcommand('token <name>', 'issue and print an additional token for a user', token)
     .option(...EXPIRES_OPTION)
-    .option('--retire <time>', 'expire the other tokens of the user after this time; 0s is immediately (default: keep them)');
+    .option(
+      '--retire <time>',
+      'expire the other tokens of the user after this time; 0s is immediately (default: keep them)',
+    );
   addSubcommand('revoke <name> <id>', 'revoke a token and close the connections that use it', revoke);
   addSubcommand('remove <name>', 'remove a user, revoke its tokens and close its connections', remove);
   addSubcommand('whoami', 'show the current user and its permissions', whoami);

@@ -3,19 +3,19 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
-import { changeToJson } from '../../client/watches/change-json.js';
+import { changeToJson } from '../../client/watch/change-json.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
   type ClientFlags,
-  type OutputEncoding,
   type EncodingFlags,
-  parseOutputEncoding,
   explainForbiddenRange,
+  type OutputEncoding,
   parseKey,
-  type RangeFlags,
+  parseOutputEncoding,
   parseRange,
+  type RangeFlags,
   withClient,
   withClientFlags,
   withRangeFlags,
@@ -38,7 +38,9 @@ function reportOutages(client: Client, { stderr }: Io): void {
   let reported = false;
   const reportOutage = (): void => {
     reported = true;
-    stderr.write('eraft: connection lost; waiting for the cluster. If the cluster was restored from a backup, restart this command\n');
+    stderr.write(
+      'eraft: connection lost; waiting for the cluster. If the cluster was restored from a backup, restart this command\n',
+    );
   };
   client.on('state', (state) => {
     clearTimeout(timer);
@@ -66,9 +68,13 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
   return EXIT.ok;
 }
 
-function formatBatch({ changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>, encoding: OutputEncoding | 'json'): string {
+function formatBatch(
+  { changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>,
+  encoding: OutputEncoding | 'json',
+): string {
   if (encoding === 'json') return `${JSON.stringify({ changes: changes.map(changeToJson), cursor })}\n`;
-  const formatColumn = (bytes: Uint8Array): string => `\t${Buffer.from(bytes).toString(encoding === 'text' ? 'utf8' : encoding)}`;
+  const formatColumn = (bytes: Uint8Array): string =>
+    `\t${Buffer.from(bytes).toString(encoding === 'text' ? 'utf8' : encoding)}`;
   const formatChange = (change: Change<Uint8Array, Uint8Array>): string =>
     `${change.type}${'key' in change ? formatColumn(change.key) : ''}${'value' in change ? formatColumn(change.value) : ''}\n`;
   return changes.map(formatChange).join('');

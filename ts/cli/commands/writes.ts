@@ -5,7 +5,7 @@ import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, parseKey, readValue, parseInteger, withClient, withClientFlags } from './client-options.js';
+import { type ClientFlags, parseInteger, parseKey, readValue, withClient, withClientFlags } from './client-options.js';
 
 interface WriteFlags extends ClientFlags {
   readonly json?: boolean;
@@ -22,7 +22,12 @@ interface CasFlags extends WriteFlags {
 }
 
 /** Prints `json` if --json is set, and `text` otherwise. */
-async function printResult(io: Io, flags: WriteFlags, json: Readonly<Record<string, unknown>>, text: string): Promise<void> {
+async function printResult(
+  io: Io,
+  flags: WriteFlags,
+  json: Readonly<Record<string, unknown>>,
+  text: string,
+): Promise<void> {
   await write(io.stdout, flags.json === true ? `${JSON.stringify(json)}\n` : `${text}\n`);
 }
 
@@ -73,7 +78,8 @@ async function touch(keyText: string, ms: string, flags: WriteFlags, io: Io): Pr
 /** @throws UsageError unless exactly one condition flag is set. */
 function parseCondition(key: string | Uint8Array, flags: CasFlags): Condition {
   const conditions: Condition[] = [];
-  if (flags.ifRevision !== undefined) conditions.push({ key, revision: parseInteger('--if-revision', flags.ifRevision, 0) });
+  if (flags.ifRevision !== undefined)
+    conditions.push({ key, revision: parseInteger('--if-revision', flags.ifRevision, 0) });
   if (flags.ifValue !== undefined) conditions.push({ key, value: flags.ifValue });
   if (flags.ifAbsent === true) conditions.push({ key, exists: false });
   if (flags.ifPresent === true) conditions.push({ key, exists: true });
@@ -103,9 +109,7 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
 }
 
 function withWriteFlags(command: Command, hasValue: boolean): Command {
-  withClientFlags(command)
-    .option('--json', 'print JSON')
-    .option('--hex-key', 'parse the key as hexadecimal');
+  withClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
@@ -115,10 +119,14 @@ export function addWriteCommands(program: Command, io: Io, run: (action: Command
   withWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), true)
     .description('set the value of a key')
     .option('--ttl-ms <ms>', ttlHelp)
-    .action((key: string, valueText: string | undefined, flags: WriteFlags) => run(() => put(key, valueText, flags, io)));
+    .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
+      run(() => put(key, valueText, flags, io)),
+    );
   withWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), true)
     .description('append to the value of a key')
-    .action((key: string, valueText: string | undefined, flags: WriteFlags) => run(() => append(key, valueText, flags, io)));
+    .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
+      run(() => append(key, valueText, flags, io)),
+    );
   withWriteFlags(program.command('delete').argument('<key>'), false)
     .description('delete a key; succeeds even if the key does not exist')
     .action((key: string, flags: WriteFlags) => run(() => remove(key, flags, io)));

@@ -4,8 +4,8 @@ import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
 import { closestMatch } from '../../base/closest-match.js';
 import { UsageError } from '../exit.js';
-import { secret, type OptionValue } from './option-types.js';
-import { flagName, OPTIONS, type ServeOption, environmentVariableName } from './options.js';
+import { type OptionValue, secret } from './option-types.js';
+import { environmentVariableName, flagName, OPTIONS, type ServeOption } from './options.js';
 
 export interface Setting {
   readonly option: ServeOption;
@@ -176,7 +176,9 @@ export function formatSettings(settings: Settings): string {
   });
   const width = (column: 0 | 1): number => Math.max(...rows.map((row) => row[column].length));
   const [nameWidth, valueWidth] = [width(0), width(1)];
-  return rows.map(([name, value, source]) => `${name.padEnd(nameWidth)}  ${value.padEnd(valueWidth)}  ${source}\n`).join('');
+  return rows
+    .map(([name, value, source]) => `${name.padEnd(nameWidth)}  ${value.padEnd(valueWidth)}  ${source}\n`)
+    .join('');
 }
 
 /** Formats the effective settings as JSON, with secrets hidden. */

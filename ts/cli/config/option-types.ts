@@ -23,10 +23,22 @@ function requireString(value: unknown, expected: string): string {
 
 const formatPlain = (value: OptionValue): string => String(value);
 
-export const text: OptionType = { placeholder: '<text>', parse: (value) => requireString(value, 'text'), format: formatPlain };
-export const path: OptionType = { placeholder: '<path>', parse: (value) => requireString(value, 'a path'), format: formatPlain };
+export const text: OptionType = {
+  placeholder: '<text>',
+  parse: (value) => requireString(value, 'text'),
+  format: formatPlain,
+};
+export const path: OptionType = {
+  placeholder: '<path>',
+  parse: (value) => requireString(value, 'a path'),
+  format: formatPlain,
+};
 /** A secret is never printed, not even in an error message. */
-export const secret: OptionType = { placeholder: '<token>', parse: (value) => requireString(value, 'text'), format: () => '(hidden)' };
+export const secret: OptionType = {
+  placeholder: '<token>',
+  parse: (value) => requireString(value, 'text'),
+  format: () => '(hidden)',
+};
 
 export const address: OptionType = {
   placeholder: '<host:port>',
@@ -114,7 +126,9 @@ export const peers: OptionType = {
       try {
         parseHostPort(peerAddress);
       } catch {
-        throw new Error(`has the invalid address ${JSON.stringify(peerAddress)} for node ${id}; an address must be host:port`);
+        throw new Error(
+          `has the invalid address ${JSON.stringify(peerAddress)} for node ${id}; an address must be host:port`,
+        );
       }
       parsed[id] = peerAddress;
     }

@@ -1,7 +1,7 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
 // configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
 // table.
-import { DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
+import { DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS, type NodeLimits } from '../../multiraft/options.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { REPEATS_MAX } from '../log-rate-limiter.js';
@@ -11,14 +11,14 @@ import {
   choice,
   flag,
   integer,
-  type OptionType,
   labels,
   milliseconds,
+  type OptionType,
+  type OptionValue,
   path,
   peers,
   secret,
   text,
-  type OptionValue,
 } from './option-types.js';
 
 export type OptionGroup = 'replica' | 'logging' | 'storage' | 'replication' | 'server';
@@ -32,7 +32,13 @@ export interface ServeOption {
   readonly description: string;
 }
 
-function defineOption(group: OptionGroup, name: string, type: OptionType, defaultValue: OptionValue | undefined, description: string): ServeOption {
+function defineOption(
+  group: OptionGroup,
+  name: string,
+  type: OptionType,
+  defaultValue: OptionValue | undefined,
+  description: string,
+): ServeOption {
   return { name, group, type, default: defaultValue, description };
 }
 
@@ -94,7 +100,13 @@ export const OPTIONS: readonly ServeOption[] = [
     'eraft',
     'Nodes with different cluster names do not form a cluster. The name cannot be changed later.',
   ),
-  defineOption('replica', 'auth', flag, false, 'Enable access control: clients must authenticate with a token or a certificate.'),
+  defineOption(
+    'replica',
+    'auth',
+    flag,
+    false,
+    'Enable access control: clients must authenticate with a token or a certificate.',
+  ),
   defineOption(
     'replica',
     'rootTokenFile',
@@ -102,7 +114,13 @@ export const OPTIONS: readonly ServeOption[] = [
     undefined,
     'With `auth`, a file that contains the root token: at least 32 random characters. This token grants all permissions on this node.',
   ),
-  defineOption('replica', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
+  defineOption(
+    'replica',
+    'rootToken',
+    secret,
+    undefined,
+    'The root token itself, as an alternative to `rootTokenFile`.',
+  ),
   defineOption(
     'replica',
     'joinTokenFile',
@@ -110,8 +128,20 @@ export const OPTIONS: readonly ServeOption[] = [
     undefined,
     'A file that contains an administrator token, used for `join`. Default: the root token.',
   ),
-  defineOption('replica', 'joinToken', secret, undefined, 'The join token itself, as an alternative to `joinTokenFile`.'),
-  defineOption('replica', 'listen', address, '127.0.0.1:2460', 'The address to listen on for clients. With port 0, the system chooses a port.'),
+  defineOption(
+    'replica',
+    'joinToken',
+    secret,
+    undefined,
+    'The join token itself, as an alternative to `joinTokenFile`.',
+  ),
+  defineOption(
+    'replica',
+    'listen',
+    address,
+    '127.0.0.1:2460',
+    'The address to listen on for clients. With port 0, the system chooses a port.',
+  ),
   defineOption(
     'replica',
     'peerListen',
@@ -147,8 +177,20 @@ export const OPTIONS: readonly ServeOption[] = [
     undefined,
     'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard are placed on different machines and in different zones where possible. Repeat the flag for each label.',
   ),
-  defineOption('replica', 'insecure', flag, false, 'Allow listening on non-loopback addresses without TLS and access control.'),
-  defineOption('replica', 'tlsCa', path, undefined, 'A PEM file with the certificate authorities that are trusted for nodes and clients.'),
+  defineOption(
+    'replica',
+    'insecure',
+    flag,
+    false,
+    'Allow listening on non-loopback addresses without TLS and access control.',
+  ),
+  defineOption(
+    'replica',
+    'tlsCa',
+    path,
+    undefined,
+    'A PEM file with the certificate authorities that are trusted for nodes and clients.',
+  ),
   defineOption(
     'replica',
     'tlsCert',
@@ -164,7 +206,13 @@ export const OPTIONS: readonly ServeOption[] = [
     false,
     'Also accept connections without TLS. Use this while enabling TLS on a running cluster.',
   ),
-  defineOption('replica', 'tlsRequireClientCert', flag, false, 'Reject clients that have no certificate signed by `tlsCa`.'),
+  defineOption(
+    'replica',
+    'tlsRequireClientCert',
+    flag,
+    false,
+    'Reject clients that have no certificate signed by `tlsCa`.',
+  ),
   defineOption(
     'replica',
     'electionTimeoutMs',
@@ -209,7 +257,11 @@ export const OPTIONS: readonly ServeOption[] = [
     'Memory for RocksDB memtables, which buffer new writes. They are flushed to disk when between half and all of it is used.',
   ),
   storageOption('compression', choice('lz4', 'zstd', 'none'), "Compression of the store's files."),
-  storageOption('segmentBytes', byteSize, 'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.'),
+  storageOption(
+    'segmentBytes',
+    byteSize,
+    'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.',
+  ),
   storageOption('tailBytes', byteSize, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
   storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk.'),
   storageOption('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
@@ -220,15 +272,27 @@ export const OPTIONS: readonly ServeOption[] = [
     undefined,
     `How long threads busy-poll before they sleep, provided that recent waits were shorter than this. Trades idle CPU time for lower latency. From 0 (disabled) to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
   ),
-  storageOption('frameBytesMax', byteSize, 'Maximum size of one WAL frame, the batch of log records that is written together.'),
+  storageOption(
+    'frameBytesMax',
+    byteSize,
+    'Maximum size of one WAL frame, the batch of log records that is written together.',
+  ),
   storageOption(
     'inlineBytesMax',
     bytes(0),
     'Apply batches below this size may be written to the store on the JavaScript thread. 0 disables this.',
   ),
-  storageOption('queueBytesMax', byteSize, 'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.'),
+  storageOption(
+    'queueBytesMax',
+    byteSize,
+    'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.',
+  ),
   storageOption('resultsBytesMax', byteSize, 'Maximum bytes of write results waiting to be sent.'),
-  storageOption('answersBytesMax', byteSize, 'Maximum bytes of read results waiting to be sent. Further reads fail with ERAFT_OVERLOADED.'),
+  storageOption(
+    'answersBytesMax',
+    byteSize,
+    'Maximum bytes of read results waiting to be sent. Further reads fail with ERAFT_OVERLOADED.',
+  ),
   storageOption(
     'flushLogBytes',
     byteSize,
@@ -239,14 +303,22 @@ export const OPTIONS: readonly ServeOption[] = [
     positiveInteger,
     'Maximum concurrent scans with `snapshot` within one shard. Cross-shard scans have a separate limit of the same size. One client may use half.',
   ),
-  storageOption('viewIdleMs', milliseconds, 'A scan with `snapshot` expires if its next page is not requested within this time.'),
+  storageOption(
+    'viewIdleMs',
+    milliseconds,
+    'A scan with `snapshot` expires if its next page is not requested within this time.',
+  ),
 
   replicationOption(
     'proposalBytesMax',
     byteSize,
     'Maximum bytes of pending writes on this node. Further writes fail with ERAFT_OVERLOADED.',
   ),
-  replicationOption('proposalFramesMax', positiveInteger, 'Maximum pending writes on this node, counted in client batches.'),
+  replicationOption(
+    'proposalFramesMax',
+    positiveInteger,
+    'Maximum pending writes on this node, counted in client batches.',
+  ),
   replicationOption(
     'readFramesMax',
     positiveInteger,
@@ -271,7 +343,11 @@ export const OPTIONS: readonly ServeOption[] = [
     bytes(-1),
     'The log is compacted when it exceeds this size. A follower that still needs the discarded entries receives a snapshot. At least four WAL segments, or -1 for no limit.',
   ),
-  replicationOption('maxLogEntries', integer(-1), 'The log is compacted when it exceeds this number of entries. -1 for no limit.'),
+  replicationOption(
+    'maxLogEntries',
+    integer(-1),
+    'The log is compacted when it exceeds this number of entries. -1 for no limit.',
+  ),
   replicationOption(
     'trailingLogBytes',
     byteSize,
@@ -282,10 +358,22 @@ export const OPTIONS: readonly ServeOption[] = [
     byteSize,
     'Rate limit for catching up a lagging follower, in log bytes per second. Not applied while the follower is needed for a quorum.',
   ),
-  replicationOption('snapshotBytesPerSecondMax', byteSize, 'Rate limit for all outgoing snapshots combined, in bytes per second.'),
+  replicationOption(
+    'snapshotBytesPerSecondMax',
+    byteSize,
+    'Rate limit for all outgoing snapshots combined, in bytes per second.',
+  ),
   replicationOption('snapshotStreamsMax', positiveInteger, 'Maximum snapshots that are sent concurrently.'),
-  replicationOption('applyLagBytesMax', byteSize, 'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.'),
-  replicationOption('applyIdleMs', milliseconds, 'Maximum time that committed changes wait in memory before they are written to the store.'),
+  replicationOption(
+    'applyLagBytesMax',
+    byteSize,
+    'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.',
+  ),
+  replicationOption(
+    'applyIdleMs',
+    milliseconds,
+    'Maximum time that committed changes wait in memory before they are written to the store.',
+  ),
   replicationOption(
     'followerDelayMs',
     integer(0, '<ms>'),
@@ -305,14 +393,22 @@ export const OPTIONS: readonly ServeOption[] = [
     'auto',
     'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed.',
   ),
-  serverOption('connectionsMax', positiveInteger, 'Maximum open WebSocket connections. Further connections receive HTTP 503.'),
+  serverOption(
+    'connectionsMax',
+    positiveInteger,
+    'Maximum open WebSocket connections. Further connections receive HTTP 503.',
+  ),
   serverOption(
     'socketsMax',
     positiveInteger,
     'Maximum open connections of all kinds. Further connections are closed immediately. eraft reserves a quarter of the file descriptor limit for its own use.',
   ),
   serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
-  serverOption('framesInFlightMax', positiveInteger, 'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.'),
+  serverOption(
+    'framesInFlightMax',
+    positiveInteger,
+    'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.',
+  ),
   serverOption('bytesInFlightMax', byteSize, 'Maximum bytes of pending requests per connection.'),
   serverOption(
     'bytesInFlightTotalMax',
@@ -327,10 +423,22 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption('pauseBytes', byteSize, 'A connection is paused when its unread responses exceed this size.'),
   serverOption('bufferedBytesMax', byteSize, 'A connection is closed when its unread responses exceed this size.'),
   serverOption('pausedBytesMax', byteSize, 'Maximum bytes of requests that are queued for a paused connection.'),
-  serverOption('slowReaderMs', milliseconds, 'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.'),
+  serverOption(
+    'slowReaderMs',
+    milliseconds,
+    'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.',
+  ),
   serverOption('slowReaderBytes', byteSize, 'See `slowReaderMs`.'),
-  serverOption('httpRequestsMax', positiveInteger, 'Maximum concurrent HTTP requests. Further requests receive HTTP 429.'),
-  serverOption('watchesMax', positiveInteger, 'Maximum watches and lock waiters per connection. Further ones are queued.'),
+  serverOption(
+    'httpRequestsMax',
+    positiveInteger,
+    'Maximum concurrent HTTP requests. Further requests receive HTTP 429.',
+  ),
+  serverOption(
+    'watchesMax',
+    positiveInteger,
+    'Maximum watches and lock waiters per connection. Further ones are queued.',
+  ),
   serverOption(
     'httpDownloadsMax',
     positiveInteger,
@@ -348,7 +456,11 @@ export const OPTIONS: readonly ServeOption[] = [
     milliseconds,
     'An HTTP connection is closed if the client does not read its response for this long. With the `ws` backend, it is also closed if it sends no request for this long.',
   ),
-  serverOption('httpRequestMs', milliseconds, 'A complete HTTP request must arrive within this time, or it receives HTTP 408.'),
+  serverOption(
+    'httpRequestMs',
+    milliseconds,
+    'A complete HTTP request must arrive within this time, or it receives HTTP 408.',
+  ),
   serverOption('redisConnectionsMax', positiveInteger, 'Maximum Redis connections. Further connections are rejected.'),
   serverOption(
     'redisBytesTotalMax',

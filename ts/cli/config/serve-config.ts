@@ -1,18 +1,24 @@
 // Converts the loaded settings into the validated configuration of a node and its server.
 import type { Labels } from '../../base/labels.js';
 import { ROOT_TOKEN_LENGTH_MIN } from '../../base/token.js';
-import { validateNodeOptions, validateLogSizes, DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
-import type { BackendChoice } from '../../server/fronts/open-backend.js';
-import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
+import {
+  DEFAULT_NODE_LIMITS,
+  DEFAULT_RAFT_TIMEOUTS,
+  type NodeLimits,
+  validateLogSizes,
+  validateNodeOptions,
+} from '../../multiraft/options.js';
+import type { BackendChoice } from '../../server/backends/open-backend.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
-import { validateTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
-import { validateTlsOptions, type TlsOptions } from '../../tls/options.js';
+import { STORAGE_DEFAULTS, type StorageTuning, validateTuning } from '../../storage/options.js';
+import { type TlsOptions, validateTlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { validateExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
 import { resolveSecret } from '../secrets.js';
-import type { Peers, OptionValue } from './option-types.js';
 import type { Settings } from './load.js';
+import type { OptionValue, Peers } from './option-types.js';
 import { flagName } from './options.js';
 
 export interface ServeConfig {
@@ -91,14 +97,21 @@ export function buildServeConfig(settings: Settings): ServeConfig {
 
 /** Returns a copy of `defaults` in which each field is overridden by the setting of the same name. */
 function overrideDefaults<T extends object>(settings: Settings, defaults: T): T {
-  const entries = Object.entries(defaults).map(([name, defaultValue]) => [name, settings.get(name)?.value ?? defaultValue]);
+  const entries = Object.entries(defaults).map(([name, defaultValue]) => [
+    name,
+    settings.get(name)?.value ?? defaultValue,
+  ]);
   return Object.fromEntries(entries) as T;
 }
 
 function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
   const ids = Object.keys(peers);
   if (join !== undefined && ids.length > 0) {
-    throw new UsageError('join and peers cannot be combined', 'a joining node receives the peer list from the cluster', 'remove the peers option');
+    throw new UsageError(
+      'join and peers cannot be combined',
+      'a joining node receives the peer list from the cluster',
+      'remove the peers option',
+    );
   }
   if (join !== undefined && peerListen === undefined) {
     throw new UsageError(

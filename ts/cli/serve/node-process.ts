@@ -8,7 +8,7 @@ import type { Logger } from '../../base/logger.js';
 import { VERSION } from '../../base/version.js';
 import { joinCluster } from '../../embed/join.js';
 import { LoopbackJoinError } from '../../embed/loopback.js';
-import { type JoinResult, type JoinRequest, KvNode } from '../../kv/kv-node.js';
+import { type JoinRequest, type JoinResult, KvNode } from '../../kv/kv-node.js';
 import { Server } from '../../server/server.js';
 import { loadOsScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
@@ -17,8 +17,8 @@ import { SERVING_MARKER } from '../cluster/supervised-node.js';
 import { SERVE_POLL_MICROS } from '../config/options.js';
 import type { ServeConfig } from '../config/serve-config.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
-import { stopSignals } from '../signals.js';
 import { type LogContext, openLogger } from '../logging.js';
+import { stopSignals } from '../signals.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
 /**

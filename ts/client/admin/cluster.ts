@@ -1,24 +1,30 @@
 // The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards.
 
-import { type Bytes, byteLength, copyBytes, assertBytes } from '../../base/bytes.js';
+import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { FRAME } from '../../proto/frame.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import {
-  type MembershipChange,
   decodeMembersReply,
   encodeMembersRequest,
+  type MembershipChange,
   type MembersReply,
   type MembersRequest,
   type NodeInfo,
 } from '../../proto/members.js';
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
-import { pickSplitLimits, isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits, effectiveSplitLimits } from '../../proto/splitting.js';
+import {
+  effectiveSplitLimits,
+  isSplitLimit,
+  pickSplitLimits,
+  SPLIT_LIMITS_MIN,
+  type SplitLimits,
+} from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../size-errors.js';
-import { createAdminSender, type AdminDeps } from './maintenance.js';
+import { type AdminDeps, createAdminSender } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { NodeInfo } from '../../proto/members.js';
@@ -181,14 +187,21 @@ export class ClusterAdmin implements Cluster {
   }
 
   async replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ type: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') }, options);
+    return await this.#changeMembers(
+      { type: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') },
+      options,
+    );
   }
 
   async lead(node: number, options?: LeadOptions): Promise<readonly NodeInfo[]> {
     validateOptionNames('lead', options, ['shard', ...CALL_OPTION_NAMES]);
     const { shard, ...callOptions } = options ?? {};
-    if (shard === undefined) return await this.#changeMembers({ type: 'lead', id: validateId(node, 'node') }, callOptions);
-    await this.#changeShards({ type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') }, callOptions);
+    if (shard === undefined)
+      return await this.#changeMembers({ type: 'lead', id: validateId(node, 'node') }, callOptions);
+    await this.#changeShards(
+      { type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') },
+      callOptions,
+    );
     return await awaitAdminChange(this.nodes(callOptions), undefined);
   }
 
@@ -197,7 +210,10 @@ export class ClusterAdmin implements Cluster {
   }
 
   /** Sends the join request of a joining node. The node is added as a learner. */
-  async join(joiningNode: Omit<MembershipChange & { readonly type: 'join' }, 'type'>, options?: CallOptions): Promise<MembersReply> {
+  async join(
+    joiningNode: Omit<MembershipChange & { readonly type: 'join' }, 'type'>,
+    options?: CallOptions,
+  ): Promise<MembersReply> {
     return await this.#requestMembers('the join request', { type: 'join', ...joiningNode }, options);
   }
 
@@ -236,7 +252,11 @@ export class ClusterAdmin implements Cluster {
   }
 
   async setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits> {
-    const request = this.#requestMembers('the request to change the split limits', { type: 'limits', ...validateSplitLimits(limits) }, options);
+    const request = this.#requestMembers(
+      'the request to change the split limits',
+      { type: 'limits', ...validateSplitLimits(limits) },
+      options,
+    );
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
   }
 
@@ -248,12 +268,26 @@ export class ClusterAdmin implements Cluster {
     return await awaitAdminChange(this.#requestShards('the placement change', request, options), options);
   }
 
-  #requestMembers(description: string, request: MembersRequest, options: CallOptions | undefined): Promise<MembersReply> {
+  #requestMembers(
+    description: string,
+    request: MembersRequest,
+    options: CallOptions | undefined,
+  ): Promise<MembersReply> {
     const frame = encodeMembersRequest(request);
-    return createAdminSender(this.#deps, options)(description, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
+    return createAdminSender(this.#deps, options)(
+      description,
+      FRAME.members,
+      FRAME.membersReply,
+      frame,
+      decodeMembersReply,
+    );
   }
 
-  #requestShards(description: string, request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
+  #requestShards(
+    description: string,
+    request: PlacementRequest,
+    options: CallOptions | undefined,
+  ): Promise<Configuration> {
     const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
     const frame = encodePlacementRequest(request);
     return createAdminSender(this.#deps, options)(description, FRAME.placement, FRAME.configuration, frame, decode);
@@ -290,9 +324,12 @@ function validateId(value: number, name: string): number {
 function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits> {
   if (typeof limits !== 'object' || limits === null) throw new TypeError('limits must be an object: { size, load }');
   for (const [limitName, limit = null] of Object.entries(limits)) {
-    if (limitName !== 'size' && limitName !== 'load') throw new TypeError(`unknown split limit ${limitName}: expected size or load`);
+    if (limitName !== 'size' && limitName !== 'load')
+      throw new TypeError(`unknown split limit ${limitName}: expected size or load`);
     if (limit !== null && !(isSplitLimit(limit) && limit >= SPLIT_LIMITS_MIN[limitName]))
-      throw new RangeError(`${limitName} must be null or an integer from ${SPLIT_LIMITS_MIN[limitName]} to 2^50, got ${limit}`);
+      throw new RangeError(
+        `${limitName} must be null or an integer from ${SPLIT_LIMITS_MIN[limitName]} to 2^50, got ${limit}`,
+      );
   }
   return pickSplitLimits(limits);
 }

@@ -7,13 +7,13 @@ import {
   type Compaction,
   decodeBackupReply,
   decodeCompactReply,
+  END_OF_BACKUP,
   encodeBackupRequest,
   encodeCompactRequest,
-  END_OF_BACKUP,
 } from '../../proto/backup-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_OPTION_NAMES, validateOptionNames, parseSignal, parseTimeout } from '../options.js';
+import { CALL_OPTION_NAMES, parseSignal, parseTimeout, validateOptionNames } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { SingleRequests } from '../single-request.js';
 
@@ -44,7 +44,10 @@ export function backupStream(deps: AdminDeps, options: CallOptions | undefined):
   });
 }
 
-async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
+async function* backupChunks(
+  deps: AdminDeps,
+  options: CallOptions | undefined,
+): AsyncGenerator<Uint8Array, void, undefined> {
   const send = createAdminSender(deps, options);
   const backup = randomJobId(deps);
   let node = 0; // Zero until the first response names the node that produces the backup.
@@ -79,7 +82,10 @@ async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined):
  * Makes every node take a snapshot and compact its log. Resolves when each node has finished, has failed or is
  * unreachable.
  */
-export async function compactAllNodes(deps: AdminDeps, options: CallOptions | undefined): Promise<readonly Compaction[]> {
+export async function compactAllNodes(
+  deps: AdminDeps,
+  options: CallOptions | undefined,
+): Promise<readonly Compaction[]> {
   const send = createAdminSender(deps, options);
   const job = randomJobId(deps);
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {

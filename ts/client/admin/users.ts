@@ -3,14 +3,14 @@
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { META_GROUP, FRAME } from '../../proto/frame.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeJson, encodeJson } from '../../proto/json-frames.js';
 import {
   hashToken,
-  tokenIdFromHash,
   type Rights,
   type TokenInfo,
   type TokenTimes,
+  tokenIdFromHash,
   type User,
   type UserChange,
   type UsersRequest,
@@ -19,7 +19,7 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames } from '../options.js';
 import { awaitAdminChange } from './cluster.js';
-import { createAdminSender, type AdminDeps } from './maintenance.js';
+import { type AdminDeps, createAdminSender } from './maintenance.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 
@@ -154,10 +154,19 @@ export class UserAdmin implements Users {
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
     const frame = encodeJson(request, FRAME.users, META_GROUP, 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
-    return createAdminSender(this.#deps, options)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
+    return createAdminSender(this.#deps, options)(
+      'the user management request',
+      FRAME.users,
+      FRAME.usersReply,
+      frame,
+      decode,
+    );
   }
 }
 
 function throwSuperseded(): never {
-  throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the change was applied, but a later change has undone it; list the users to see the current state');
+  throw new EraftError(
+    'ERAFT_OUTCOME_UNKNOWN',
+    'the change was applied, but a later change has undone it; list the users to see the current state',
+  );
 }

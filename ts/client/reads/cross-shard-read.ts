@@ -6,7 +6,7 @@ import type { EntryReader } from '../../proto/entry-reader.js';
 import type { PendingCalls } from '../call.js';
 import type { Shard } from '../shard-map.js';
 import { ReadCall, type ReadLocation } from './call.js';
-import { responseTooLarge, type ReadParams } from './pipeline.js';
+import { type ReadParams, responseTooLarge } from './pipeline.js';
 
 /** The result of one round, in the order of the call's keys. */
 export interface RoundResult {
@@ -24,7 +24,13 @@ export interface CrossShardReadDeps {
   /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
   bytesMax(): number;
   /** Submits a read to one shard. @throws EraftError if the read is not accepted. */
-  submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal: AbortSignal | undefined): void;
+  submit(
+    shard: Shard,
+    call: ReadCall,
+    keys: readonly Bytes[],
+    params: ReadParams,
+    signal: AbortSignal | undefined,
+  ): void;
 }
 
 /** The read of one shard's keys within a round. */
@@ -79,7 +85,10 @@ export class CrossShardRead implements ReadLocation {
    *
    * @returns Undefined if the round must be repeated, because a route was stale or the snapshot was lost.
    */
-  readRound(shards: { shardForKey(key: Bytes): Shard | undefined }, params: ReadParams): Promise<RoundResult | undefined> {
+  readRound(
+    shards: { shardForKey(key: Bytes): Shard | undefined },
+    params: ReadParams,
+  ): Promise<RoundResult | undefined> {
     const { pending } = this.#deps;
     const groups = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
     for (const [keyIndex, key] of this.keys.entries()) {
@@ -90,7 +99,11 @@ export class CrossShardRead implements ReadLocation {
       group.keyIndexes.push(keyIndex);
       group.keys.push(key);
     }
-    const result: RoundResult = { versions: new Array(this.keys.length), values: new Array(this.keys.length), bytes: 0 };
+    const result: RoundResult = {
+      versions: new Array(this.keys.length),
+      values: new Array(this.keys.length),
+      bytes: 0,
+    };
     const shardCalls: ShardReadCall[] = [];
     this.#shardCalls = shardCalls;
     return new Promise((resolve, reject) => {

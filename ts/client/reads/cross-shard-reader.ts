@@ -10,10 +10,10 @@ import type { ClientShardMap } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import { batchTooLarge } from '../size-errors.js';
 import { isRetryableRead, type ReadCall } from './call.js';
+import { CrossShardRead, type CrossShardReadDeps, type RoundResult } from './cross-shard-read.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import type { ReadParams } from './pipeline.js';
 import { VersionCache } from './version-cache.js';
-import { type RoundResult, type CrossShardReadDeps, CrossShardRead } from './cross-shard-read.js';
 
 /** The first round needs only versions, and may be stale. */
 const FIRST_COLLECT: ReadParams = {
@@ -21,7 +21,11 @@ const FIRST_COLLECT: ReadParams = {
   minRevision: 0,
   flags: READ_FLAG.absenceTokens | READ_FLAG.noValues,
 };
-const SECOND_COLLECT: ReadParams = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.absenceTokens };
+const SECOND_COLLECT: ReadParams = {
+  consistency: CONSISTENCY.linearizable,
+  minRevision: 0,
+  flags: READ_FLAG.absenceTokens,
+};
 const COMPARISONS_MAX = 3;
 /** If rounds take longer than this, fall back to a snapshot without further comparisons. */
 const COMPARING_MS_MAX = 200;
@@ -61,7 +65,12 @@ export class CrossShardReader {
   /** The number of keys of the calls that wait for a snapshot. */
   waitingKeys = 0;
 
-  constructor(deps: PipelineDeps, shards: ClientShardMap, singleRequests: SingleRequests, submit: CrossShardReadDeps['submit']) {
+  constructor(
+    deps: PipelineDeps,
+    shards: ClientShardMap,
+    singleRequests: SingleRequests,
+    submit: CrossShardReadDeps['submit'],
+  ) {
     this.#deps = deps;
     this.#readDeps = { pending: deps.pending, bytesMax: () => deps.channel.limits.frameBytesMax, submit };
     this.#shardMap = shards;
@@ -84,10 +93,15 @@ export class CrossShardReader {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const startedAt = this.#deps.turn.now();
     const read = new CrossShardRead(this.#readDeps, call, keys);
-    let previousVersions = this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_COLLECT))?.versions;
+    let previousVersions =
+      this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_COLLECT))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
       const current = await read.readRound(this.#shardMap, SECOND_COLLECT);
-      if (current !== undefined && previousVersions !== undefined && versionsMatch(previousVersions, current.versions)) {
+      if (
+        current !== undefined &&
+        previousVersions !== undefined &&
+        versionsMatch(previousVersions, current.versions)
+      ) {
         this.#versionCache.setAll(read.keys, current.versions);
         return read.complete(current);
       }

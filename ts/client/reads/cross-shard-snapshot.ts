@@ -4,16 +4,16 @@
 import type { Bytes } from '../../base/bytes.js';
 import { compareBytes } from '../../base/bytes.js';
 import {
-  compareByFirstKey,
   type CrossShardSnapshot,
-  type HexKeyRange,
+  compareByFirstKey,
   decodeCrossShardSnapshot,
-  encodeCrossShardSnapshotRequest,
-  toHex,
   decodeRange,
+  encodeCrossShardSnapshotRequest,
   findShardForKey,
+  type HexKeyRange,
+  toHex,
 } from '../../proto/cross-shard-snapshot.js';
-import { META_GROUP, FRAME } from '../../proto/frame.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Range } from '../range.js';
 import type { Shard } from '../shard-map.js';
@@ -43,13 +43,22 @@ export class CrossShardSnapshotHandle {
     this.generation = channel.generation;
     this.#channel = channel;
     // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
-    this.#shards = shards.map((entry) => ({ ...entry, shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 } }));
+    this.#shards = shards.map((entry) => ({
+      ...entry,
+      shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 },
+    }));
     this.#unpin = channel.pinConnection();
   }
 
   /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
-  static async open(channel: Channel, singleRequests: SingleRequests, options: CrossShardSnapshotOptions): Promise<CrossShardSnapshotHandle> {
-    const ranges = options.ranges.map(({ first, end }) => ({ first: toHex(first), end: toHex(end) })).sort(compareByFirstKey);
+  static async open(
+    channel: Channel,
+    singleRequests: SingleRequests,
+    options: CrossShardSnapshotOptions,
+  ): Promise<CrossShardSnapshotHandle> {
+    const ranges = options.ranges
+      .map(({ first, end }) => ({ first: toHex(first), end: toHex(end) }))
+      .sort(compareByFirstKey);
     return await singleRequests.send({
       frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.brief }),
       kind: FRAME.crossShardSnapshot,

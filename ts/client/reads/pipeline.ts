@@ -7,15 +7,21 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadKeyBuffer } from '../../proto/read-batch.js';
 import type { BufferPool } from '../../proto/growable-buffers.js';
+import {
+  CONSISTENCY,
+  decodeReadKeys,
+  decodeReadResult,
+  READ_FLAG,
+  type ReadKeyBuffer,
+} from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
-import { type ResponseHandler, isNodeFailure } from '../channel.js';
+import { isNodeFailure, type ResponseHandler } from '../channel.js';
+import { GroupQuota, type InflightLimiter, StallDetector } from '../flow-control.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
-import { keyEmpty, keyTooLarge, batchTooLarge } from '../size-errors.js';
-import { GroupQuota, StallDetector, type InflightLimiter } from '../flow-control.js';
+import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
 import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
@@ -253,7 +259,8 @@ export class ReadPipeline implements ReadLocation {
     // Resetting the backoff cancels the retry of rejected batches, so a flush is needed.
     const wasBackingOff = this.#backoff.isWaiting;
     this.#backoff.reset();
-    if (entries.hasOmittedValues && (batch.params.flags & READ_FLAG.noValues) === 0) this.#handleTruncatedResponse(batch, body);
+    if (entries.hasOmittedValues && (batch.params.flags & READ_FLAG.noValues) === 0)
+      this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads for other groups may also be waiting for the freed quota.
     if (wasBackingOff || this.#openBatches.length > 0 || this.#owner.backlog.keys > 0) this.#deps.turn.scheduleEnd();

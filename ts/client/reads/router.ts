@@ -1,18 +1,24 @@
 // Routes each point read to the Raft group that has its keys. Reads are unordered and can be retried freely.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { ReadKeyBuffer } from '../../proto/read-batch.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
+import { ReadKeyBuffer } from '../../proto/read-batch.js';
 import type { ChannelListener } from '../channel.js';
+import { InflightLimiter } from '../flow-control.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import { PipelinePool } from '../pipeline-pool.js';
-import type { Shard, ClientShardMap } from '../shard-map.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
-import { InflightLimiter } from '../flow-control.js';
 import type { ReadCall } from './call.js';
-import { type UnbatchedRead, type ReadBacklog, type ReadParams, type ReadPipelineOwner, ReadPipeline } from './pipeline.js';
 import { ShardReadCall } from './cross-shard-read.js';
 import { CrossShardReader } from './cross-shard-reader.js';
+import {
+  type ReadBacklog,
+  type ReadParams,
+  ReadPipeline,
+  type ReadPipelineOwner,
+  type UnbatchedRead,
+} from './pipeline.js';
 
 export interface ReadLimits {
   /** The maximum number of unsent keys. Further reads are rejected with ERAFT_OVERLOADED. */
@@ -75,7 +81,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     const shardMap = this.#shardMap;
     if (shardMap.onlyShard !== undefined) return shardMap.onlyShard;
     const shard = shardMap.shardForKey(keys[0] ?? '');
-    for (let i = 1; i < keys.length; i++) if (shardMap.shardForKey(keys[i] ?? '').group !== shard.group) return undefined;
+    for (let i = 1; i < keys.length; i++)
+      if (shardMap.shardForKey(keys[i] ?? '').group !== shard.group) return undefined;
     return shard;
   }
 
@@ -102,7 +109,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   /** Adds a read to its shard's pipeline. @throws EraftError if the pipeline rejects it. */
   #enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, isQueueHalfFull = false): void {
     const pipeline = this.#pipelines.getOrCreate(shard);
-    if (this.#shardMap.onlyShard === undefined) pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
+    if (this.#shardMap.onlyShard === undefined)
+      pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
     pipeline.enqueue(shard, call, keys, params);
   }
 

@@ -14,9 +14,17 @@ import { malformed } from '../../proto/table-reader.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
-import { validateInteger, validateOptionNames, parseFlag, READ_OPTION_NAMES, parseReadMode, parseSignal, parseTimeout } from '../options.js';
-import { BOUNDS, EMPTY_RANGE, clampToShard, type Range, rangeAfterKey, rangeAfterShard, parseRange } from '../range.js';
-import type { Shard, ClientShardMap } from '../shard-map.js';
+import {
+  parseFlag,
+  parseReadMode,
+  parseSignal,
+  parseTimeout,
+  READ_OPTION_NAMES,
+  validateInteger,
+  validateOptionNames,
+} from '../options.js';
+import { BOUNDS, clampToShard, EMPTY_RANGE, parseRange, type Range, rangeAfterKey, rangeAfterShard } from '../range.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 
@@ -114,7 +122,9 @@ async function* scanPages<K, V>(
       state.lastPage = { group: shard.group, revision: page.revision };
       if (entries.length > 0) yield entries;
       state.range =
-        hasMore && lastKey !== undefined ? rangeAfterKey(range, lastKey, reverse) : rangeAfterShard(range, shard, reverse);
+        hasMore && lastKey !== undefined
+          ? rangeAfterKey(range, lastKey, reverse)
+          : rangeAfterShard(range, shard, reverse);
     }
   } finally {
     signal?.removeEventListener('abort', release);
@@ -166,22 +176,41 @@ interface FetchedPage<K, V> {
  * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
  * needed, and follows splits.
  */
-async function fetchPage<K, V>(deps: ScanDeps, codec: Codec<K, V>, plan: ScanPlan, state: ScanState): Promise<FetchedPage<K, V>> {
+async function fetchPage<K, V>(
+  deps: ScanDeps,
+  codec: Codec<K, V>,
+  plan: ScanPlan,
+  state: ScanState,
+): Promise<FetchedPage<K, V>> {
   deps.assertOpen();
   const { shardMap } = deps;
   const deadline = deps.clock.now() + plan.timeoutMs;
   let { linearizable } = plan;
   for (;;) {
-    const readSnapshot = state.crossShardSnapshot === undefined ? state.readSnapshot : readSnapshotIn(state.crossShardSnapshot, state.range, plan.reverse);
+    const readSnapshot =
+      state.crossShardSnapshot === undefined
+        ? state.readSnapshot
+        : readSnapshotIn(state.crossShardSnapshot, state.range, plan.reverse);
     const shard = readSnapshot?.shard ?? shardMap.firstShardOf(state.range, plan.reverse);
-    if (plan.snapshot && readSnapshot === undefined && rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE) {
+    if (
+      plan.snapshot &&
+      readSnapshot === undefined &&
+      rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE
+    ) {
       const options = { ranges: [state.range], brief: false, deadline, signal: plan.signal };
       state.crossShardSnapshot = await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, options);
       deps.assertOpen();
       continue;
     }
     try {
-      return await fetchPageFromShard(deps, codec, { ...plan, linearizable }, { ...state, readSnapshot }, shard, deadline);
+      return await fetchPageFromShard(
+        deps,
+        codec,
+        { ...plan, linearizable },
+        { ...state, readSnapshot },
+        shard,
+        deadline,
+      );
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       if (error.code === 'ERAFT_KEY_LENT' && !linearizable) {
@@ -268,7 +297,13 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<Owned
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
 function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
   if (!channel.isUp || channel.generation !== generation) return;
-  channel.send(encodeCloseReadSnapshot(id, shard.group, 0), FRAME.closeReadSnapshot, shard.group, 1, ignoreResponse(FRAME.readSnapshotClosed));
+  channel.send(
+    encodeCloseReadSnapshot(id, shard.group, 0),
+    FRAME.closeReadSnapshot,
+    shard.group,
+    1,
+    ignoreResponse(FRAME.readSnapshotClosed),
+  );
 }
 
 /** Creates the iterable that `KeyValue.scan` returns. */

@@ -2,12 +2,12 @@
 // full or the transport is down.
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
+  allocateWriteFrame,
   BATCH_BYTES_EMPTY,
   COMMAND_HEADER_BYTES,
   CommandBuffer,
   type DecodedCommand,
   decodeCommands,
-  allocateWriteFrame,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
@@ -55,7 +55,10 @@ export interface UnbatchedWrite {
 /** Decodes a frame back into individual writes. `calls` must be the calls with which the frame was sealed. */
 export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): UnbatchedWrite[] {
   const commands = decodeCommands(frameBody(frame));
-  return calls.map((call) => ({ call, commands: commands.slice(call.firstHeader, call.firstHeader + call.headerCount) }));
+  return calls.map((call) => ({
+    call,
+    commands: commands.slice(call.firstHeader, call.firstHeader + call.headerCount),
+  }));
 }
 
 /**
@@ -274,7 +277,8 @@ export class WriteQueue {
 /** Returns the lowest `order` among the calls that may still be applied, or Infinity if there are none. */
 export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
   let first = Number.POSITIVE_INFINITY;
-  for (const { calls } of batches) for (const { mayStillApply, order } of calls) if (mayStillApply && order < first) first = order;
+  for (const { calls } of batches)
+    for (const { mayStillApply, order } of calls) if (mayStillApply && order < first) first = order;
   return first;
 }
 

@@ -3,7 +3,7 @@ import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call } from '../call.js';
 import type { Codec } from '../codec.js';
-import type { TransactionResult, Entry, WriteResult } from '../key-value.js';
+import type { Entry, TransactionResult, WriteResult } from '../key-value.js';
 import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
@@ -119,8 +119,12 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
     );
   }
   if (status === COMMAND_STATUS.overLimit) {
-    const crossShardCause = operation === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
-    throw new EraftError('ERAFT_OUT_OF_RANGE', `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value, 100,000 keys for a deletion)${crossShardCause}; nothing was changed`);
+    const crossShardCause =
+      operation === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
+    throw new EraftError(
+      'ERAFT_OUT_OF_RANGE',
+      `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value, 100,000 keys for a deletion)${crossShardCause}; nothing was changed`,
+    );
   }
   if (status === COMMAND_STATUS.retryLater) {
     throw new EraftError(
@@ -144,7 +148,10 @@ export function appliedWithoutResult(revision: number, reason: string, cause?: u
 function previousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
   if (!result.present) return undefined;
   if (result.isValueOmitted)
-    throw appliedWithoutResult(revision, `its previous value of ${result.valueBytes} bytes did not fit in the response`);
+    throw appliedWithoutResult(
+      revision,
+      `its previous value of ${result.valueBytes} bytes did not fit in the response`,
+    );
   return decodeEntry(call, 0, result);
 }
 

@@ -20,9 +20,9 @@ import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
 import { PipelinePool } from '../pipeline-pool.js';
 import { contains, overlaps, type Range } from '../range.js';
-import type { Shard, ClientShardMap } from '../shard-map.js';
-import type { WriteCall } from './call.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { UnbatchedWrite } from './batch-queue.js';
+import type { WriteCall } from './call.js';
 import type { WritePipeline } from './pipeline.js';
 
 /**
@@ -32,7 +32,15 @@ import type { WritePipeline } from './pipeline.js';
 const ISOLATION_MS = 10_000;
 
 const { put, append, increment, transact, touch, redis } = COMMAND;
-const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
+const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([
+  put,
+  append,
+  COMMAND.delete,
+  increment,
+  transact,
+  touch,
+  redis,
+]);
 
 /** The key hashes and the shards that a write touches. */
 export interface Footprint {
@@ -56,7 +64,11 @@ export function computeFootprint(shardMap: ClientShardMap, commands: readonly Co
   }
   const [first = shardMap.shardForKey('')] = shards;
   const usesFirstKey = commands[0]?.kind !== COMMAND.transact;
-  return { hashes, shards, coordinator: usesFirstKey ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
+  return {
+    hashes,
+    shards,
+    coordinator: usesFirstKey ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
+  };
 }
 
 /** Returns the FNV-1a hash of the key's bytes, reduced to 30 bits so that V8 stores it as a small integer. */
@@ -128,14 +140,21 @@ export class CrossShardWrites {
     const pipeline = this.#pipelineOfEarlierWrites(hashes);
     if (pipeline === 'wait') return pipeline;
     const isolatedShard =
-      this.#isolatedUntil.size === 0 ? undefined : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
+      this.#isolatedUntil.size === 0
+        ? undefined
+        : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
     if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
       const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
       return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
     }
     if (call.isBlocked) return pipeline === undefined ? 'alone' : 'wait';
-    if (pipeline === undefined) return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
-    if (pipeline.stallDetector.isStalled(now) || (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)) return 'wait';
+    if (pipeline === undefined)
+      return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
+    if (
+      pipeline.stallDetector.isStalled(now) ||
+      (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)
+    )
+      return 'wait';
     return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? pipeline : 'wait';
   }
 
@@ -155,7 +174,8 @@ export class CrossShardWrites {
       if (this.#waitingKeys.has(hash)) return 'wait';
       const earlier = this.#unfinishedWrites(hash)?.at(-1);
       if (earlier === undefined) continue;
-      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline)) return 'wait';
+      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline))
+        return 'wait';
       pipeline = earlier.pipeline;
     }
     return pipeline;
@@ -168,7 +188,11 @@ export class CrossShardWrites {
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
     const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
-    return CROSS_SHARD_KINDS.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isPendingCrossShard));
+    return (
+      CROSS_SHARD_KINDS.has(kind) &&
+      kind !== append &&
+      hashes.some((hash) => this.#byKey.get(hash)?.some(isPendingCrossShard))
+    );
   }
 
   get all(): WritePipeline[] {
@@ -187,7 +211,12 @@ export class CrossShardWrites {
   }
 
   /** Adds a write to a cross-shard or blocked pipeline, and tracks it. If this throws, the write was not added. */
-  enqueue(pipeline: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, coordinator }: Footprint): void {
+  enqueue(
+    pipeline: WritePipeline,
+    call: WriteCall,
+    commands: readonly Command[],
+    { hashes, shards, coordinator }: Footprint,
+  ): void {
     pipeline.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.crossShard));
     this.#track({ hashes, shards, coordinator, call, pipeline });
   }
@@ -204,7 +233,9 @@ export class CrossShardWrites {
    * pipeline.
    */
   removePipeline(pipeline: WritePipeline): boolean {
-    const pool = [this.#crossShardPipelines, this.#blockedPipelines].find((candidate) => candidate.find(pipeline.group) === pipeline);
+    const pool = [this.#crossShardPipelines, this.#blockedPipelines].find(
+      (candidate) => candidate.find(pipeline.group) === pipeline,
+    );
     pool?.remove(pipeline);
     return pool !== undefined;
   }
@@ -260,7 +291,8 @@ export class CrossShardWrites {
   /** Removes finished writes. The index is rebuilt only when about half of the tracked writes are settled. */
   prune(): void {
     for (const call of this.#detachedDeletions.keys()) if (!call.mayStillApply) this.#detachedDeletions.delete(call);
-    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply));
+    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled)
+      this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply));
   }
 
   #rebuildIndex(kept: readonly TrackedWrite[]): void {

@@ -4,9 +4,9 @@ import { LIMITS } from '../../base/limits.js';
 import { COMMAND, type CommandBuffer } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
-import { keyEmpty, keyTooLarge, batchTooLarge, valueTooLarge } from '../size-errors.js';
+import { batchTooLarge, keyEmpty, keyTooLarge, valueTooLarge } from '../size-errors.js';
+import { type QueuedBatch, singleCallBatchBytes, type WriteQueue } from './batch-queue.js';
 import type { WriteCall } from './call.js';
-import { singleCallBatchBytes, type QueuedBatch, type WriteQueue } from './batch-queue.js';
 
 export class WriteEncoder {
   readonly queue: WriteQueue;

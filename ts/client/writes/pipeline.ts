@@ -27,13 +27,19 @@ import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
 import { isNodeFailure } from '../channel.js';
+import { GroupQuota, type InflightLimiter, StallDetector } from '../flow-control.js';
 import type { Command } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
-import { GroupQuota, StallDetector, type InflightLimiter } from '../flow-control.js';
+import {
+  earliestUnfinishedOrder,
+  type QueuedBatch,
+  type UnbatchedWrite,
+  type WriteBacklog,
+  WriteQueue,
+} from './batch-queue.js';
 import type { WriteCall } from './call.js';
 import { WriteEncoder } from './encoder.js';
-import { type WriteBacklog, earliestUnfinishedOrder, type UnbatchedWrite, type QueuedBatch, WriteQueue } from './batch-queue.js';
 import { registerSession } from './registration.js';
 import { SendWindow } from './send-window.js';
 import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBatch } from './session.js';
@@ -144,7 +150,10 @@ export class WritePipeline implements BatchOwner {
       if (mustWait || this.#sessions.current.windowSpan > LIMITS.sessionWindow) return;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
-      if (this.#queue.nextHasDeleteRange && this.#sessions.current.batches.some(({ contents }) => contents.deleteRangeCount > 0))
+      if (
+        this.#queue.nextHasDeleteRange &&
+        this.#sessions.current.batches.some(({ contents }) => contents.deleteRangeCount > 0)
+      )
         return;
       const taken = this.#queue.dequeue();
       if (taken === undefined) return;
@@ -205,7 +214,8 @@ export class WritePipeline implements BatchOwner {
     }
     const callCount = batch.contents.calls.length;
     const hasResultCount =
-      result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
+      result.status === BATCH_STATUS.applied ||
+      (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     batch.isInFlight = false;
@@ -270,7 +280,8 @@ export class WritePipeline implements BatchOwner {
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // No retry can reach the log to learn the outcome.
     const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
-    if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
+    if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED')
+      this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
     else this.#retryLater(error);

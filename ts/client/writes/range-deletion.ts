@@ -2,7 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
-import { EMPTY_RANGE, clampToShard, type Range, rangeAfterShard } from '../range.js';
+import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { Shard } from '../shard-map.js';
 
 export class RangeDeletion {

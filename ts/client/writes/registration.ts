@@ -1,6 +1,6 @@
 // Registers a write session with one Raft group.
 import { EraftError } from '../../base/errors.js';
-import { generateSessionSecret, encodeRegisterFrame } from '../../proto/command-batch.js';
+import { encodeRegisterFrame, generateSessionSecret } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
@@ -16,7 +16,11 @@ const TIMEOUT_MS_MIN = 1_000;
  */
 export type RegistrationResult = WriteSession | EraftError | 'not-here' | 'lost';
 
-export function registerSession(deps: PipelineDeps, shard: Shard, callback: (outcome: RegistrationResult) => void): void {
+export function registerSession(
+  deps: PipelineDeps,
+  shard: Shard,
+  callback: (outcome: RegistrationResult) => void,
+): void {
   const { pending, turn, timeoutMs, channel } = deps;
   const secret = generateSessionSecret(deps.secretRandom);
   const handler: ResponseHandler = {
@@ -24,7 +28,8 @@ export function registerSession(deps: PipelineDeps, shard: Shard, callback: (out
     onResponse(body) {
       const { status, firstRevision } = new ResultReader(body);
       if (status === BATCH_STATUS.wrongShard) callback('not-here');
-      else if (status !== BATCH_STATUS.applied || firstRevision === 0) throw malformed('registration response without a session id');
+      else if (status !== BATCH_STATUS.applied || firstRevision === 0)
+        throw malformed('registration response without a session id');
       else callback(new WriteSession(firstRevision, secret));
     },
     onRejected(error) {

@@ -14,17 +14,17 @@
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ChannelListener } from '../channel.js';
+import { InflightLimiter } from '../flow-control.js';
 import type { Command } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import { PipelinePool } from '../pipeline-pool.js';
-import { EMPTY_RANGE, overlaps, clampToShard } from '../range.js';
-import type { Shard, ClientShardMap } from '../shard-map.js';
-import { InflightLimiter } from '../flow-control.js';
+import { clampToShard, EMPTY_RANGE, overlaps } from '../range.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
+import { type UnbatchedWrite, WriteBacklog } from './batch-queue.js';
 import type { WriteCall } from './call.js';
-import type { RangeDeletion } from './range-deletion.js';
-import { type Footprint, computeFootprint, CrossShardWrites } from './cross-shard.js';
-import { WriteBacklog, type UnbatchedWrite } from './batch-queue.js';
+import { CrossShardWrites, computeFootprint, type Footprint } from './cross-shard.js';
 import { type PipelineOwner, WritePipeline } from './pipeline.js';
+import type { RangeDeletion } from './range-deletion.js';
 import { WaitingWrites } from './waiting.js';
 
 export interface WriteLimits {
@@ -152,7 +152,9 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
 
   #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
     const earliest =
-      this.#earliestPlainOrder.get(shard.group) ?? this.#pipelines.find(shard.group)?.earliestUnfinishedOrder ?? Number.POSITIVE_INFINITY;
+      this.#earliestPlainOrder.get(shard.group) ??
+      this.#pipelines.find(shard.group)?.earliestUnfinishedOrder ??
+      Number.POSITIVE_INFINITY;
     this.#earliestPlainOrder.set(shard.group, earliest);
     return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order));
   }
@@ -176,7 +178,8 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   /** Returns true if a write to this shard must wait for a draining pipeline or an earlier deletion. */
   #isBehindBarrier(shard: Shard, order: number): boolean {
     for (const pipeline of this.#draining) if (overlaps(pipeline.shard, shard)) return true;
-    for (const [deletionCall, { afterCurrentShard }] of this.#deletions) if (deletionCall.order < order && overlaps(afterCurrentShard, shard)) return true;
+    for (const [deletionCall, { afterCurrentShard }] of this.#deletions)
+      if (deletionCall.order < order && overlaps(afterCurrentShard, shard)) return true;
     return false;
   }
 
@@ -264,7 +267,8 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     if (!this.#crossShard.removePipeline(pipeline)) {
       this.#pipelines.remove(pipeline);
       this.#earliestPlainOrder.clear();
-      for (const { call, commands } of unfinished) this.#crossShard.trackDetached(pipeline, call, computeFootprint(this.#shardMap, commands));
+      for (const { call, commands } of unfinished)
+        this.#crossShard.trackDetached(pipeline, call, computeFootprint(this.#shardMap, commands));
     }
     this.onBlocked(0, pipeline.drainQueue());
   }

@@ -31,7 +31,8 @@ export class SendWindow {
 
   onResponse(bytes: number, sentAt: number, now: number): void {
     if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
-    else if (this.#windowBytes < INFLIGHT_BYTES_MAX) this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + bytes / 4);
+    else if (this.#windowBytes < INFLIGHT_BYTES_MAX)
+      this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + bytes / 4);
   }
 
   /** Halves the window, unless it has already been halved since `sentAt`. */

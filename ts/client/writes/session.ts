@@ -5,8 +5,8 @@ import type { SessionCredentials } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import type { ResponseHandler } from '../channel.js';
 import type { Shard } from '../shard-map.js';
+import { type QueuedBatch, type UnbatchedWrite, unbatchWrites } from './batch-queue.js';
 import type { WriteCall, WriteLocation } from './call.js';
-import { type UnbatchedWrite, unbatchWrites, type QueuedBatch } from './batch-queue.js';
 
 /** The batch's interface to its pipeline. */
 export interface BatchOwner {

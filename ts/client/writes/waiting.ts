@@ -2,9 +2,9 @@
 import { EraftError } from '../../base/errors.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
+import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import type { WriteCall, WriteLocation } from './call.js';
 import { WriteEncoder } from './encoder.js';
-import { type WriteBacklog, type UnbatchedWrite, WriteQueue } from './batch-queue.js';
 
 export class WaitingWrites implements WriteLocation {
   readonly #channel: Channel;

@@ -99,12 +99,14 @@ export class IpcChannel {
     let remaining = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     while (!this.#socket.destroyed) {
       const length = remaining.length < LENGTH_BYTES ? 0 : remaining.readUInt32LE();
-      if (length > LIMITS.clientFrameBytesMax) throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
+      if (length > LIMITS.clientFrameBytesMax)
+        throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
       this.#neededBytes = LENGTH_BYTES + length;
       if (remaining.length < this.#neededBytes) break;
       const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
       remaining = remaining.subarray(this.#neededBytes);
-      if (message[0] === CONTROL_MESSAGE_TAG) this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
+      if (message[0] === CONTROL_MESSAGE_TAG)
+        this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
       else this.#events.onFrame(message);
     }
     this.#chunks = remaining.length === 0 ? [] : [remaining];

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { FrameService } from '../../client/local-transport.js';
-import { type IpcMessage, IpcChannel } from './ipc-channel.js';
+import { IpcChannel, type IpcMessage } from './ipc-channel.js';
 
 type FrameRequester = Parameters<FrameService['handle']>[1];
 

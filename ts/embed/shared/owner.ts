@@ -4,13 +4,13 @@ import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { SendCapacity } from '../../base/send-capacity.js';
-import { type Caller, OBSERVE } from '../../kv/access/access-control.js';
-import { framePermissions } from '../../kv/access/frame-permissions.js';
+import { type Caller, OBSERVE } from '../../kv/auth/access-control.js';
+import { framePermissions } from '../../kv/auth/frame-permissions.js';
 import type { KvNode } from '../../kv/kv-node.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
-import { type OwnerStatus, type IpcMessage, IpcChannel, type SerializedError } from './ipc-channel.js';
+import { IpcChannel, type IpcMessage, type OwnerStatus, type SerializedError } from './ipc-channel.js';
 import { listenOnSocketFile } from './socket-file.js';
 
 /**
@@ -77,7 +77,14 @@ export class DirectoryOwner {
 
   #statusMessage(): IpcMessage {
     const { nodeId, clusterId, leader, role, canReachLeader } = this.node.service;
-    const status: OwnerStatus = { nodeId, clusterId, leader, role, term: this.#term, isReady: canReachLeader && clusterId !== '' };
+    const status: OwnerStatus = {
+      nodeId,
+      clusterId,
+      leader,
+      role,
+      term: this.#term,
+      isReady: canReachLeader && clusterId !== '',
+    };
     return { kind: 'news', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }
 

@@ -14,23 +14,23 @@ import { EventEmitter } from 'node:events';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { systemClock } from '../../base/clock.js';
-import { emitSafely } from '../../base/user-callbacks.js';
 import { EraftError, isErrorCode } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
+import { emitSafely } from '../../base/user-callbacks.js';
 import { CALL_DEFAULTS } from '../../client/key-value-client.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import { closedError } from '../../client/typed-handle.js';
-import { SEGMENT_BYTES_MIN } from '../../host/options.js';
 import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
+import { SEGMENT_BYTES_MIN } from '../../multiraft/options.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
 import { keepAlive } from '../keep-alive.js';
-import { DirectoryOwner } from './owner.js';
-import type { OwnerStatus, IpcMessage, SerializedError } from './ipc-channel.js';
-import { startWarmUp } from './warm-up.js';
-import { connectToSocketFile } from './socket-file.js';
+import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
+import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
 import { IpcClient } from './ipc-client.js';
+import { DirectoryOwner } from './owner.js';
+import { connectToSocketFile } from './socket-file.js';
+import { startWarmUp } from './warm-up.js';
 
 /**
  * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
@@ -108,7 +108,9 @@ export class SharedDirectory implements NodeHandle {
 
   async ready(timeoutMs: number | undefined): Promise<void> {
     if (await this.#waitFor(() => this.#isConnected && this.state.isReady, timeoutMs)) return;
-    const reason = this.node?.service.noLeaderReason ?? (this.#isConnected ? 'no leader is known' : this.#ownerUnavailableError().message);
+    const reason =
+      this.node?.service.noLeaderReason ??
+      (this.#isConnected ? 'no leader is known' : this.#ownerUnavailableError().message);
     throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${reason}`);
   }
 
@@ -160,7 +162,8 @@ export class SharedDirectory implements NodeHandle {
       if (await this.#runAsIpcClient()) {
         startedAt = clock.now();
         nextLockAttemptAt = startedAt;
-      } else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
+      } else
+        await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
     }
   }
 
@@ -251,7 +254,8 @@ export class SharedDirectory implements NodeHandle {
       if (node !== undefined) emitSafely(this.events, 'takeover', node);
     }
     if (!isDeepStrictEqual(status.leader, previous.leader)) emitSafely(this.events, 'leader', status.leader);
-    if (status.role !== previous.role || status.term !== previous.term) emitSafely(this.events, 'state', status.role, status.term);
+    if (status.role !== previous.role || status.term !== previous.term)
+      emitSafely(this.events, 'state', status.role, status.term);
   }
 
   #resolveMetrics(result: MetricsSnapshot | EraftError): void {
@@ -275,7 +279,9 @@ export class SharedDirectory implements NodeHandle {
   }
 
   #ownerUnavailableError(): EraftError {
-    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, { cause: this.#lockError });
+    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, {
+      cause: this.#lockError,
+    });
   }
 
   /**

@@ -29,7 +29,10 @@ const NO_LISTENER_CODES: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED
  * @returns A function that stops listening. Call it before releasing the lock.
  * @throws EraftError ERAFT_IO
  */
-export async function listenOnSocketFile(dir: string, onSocket: (socket: Socket) => void): Promise<() => Promise<void>> {
+export async function listenOnSocketFile(
+  dir: string,
+  onSocket: (socket: Socket) => void,
+): Promise<() => Promise<void>> {
   const socketDir = join(dir, SOCKET_DIR);
   // If an existing file cannot be deleted, the next `listen` reports that.
   const removeSocket = () => unlink(join(socketDir, SOCKET_FILE)).catch(() => undefined);

@@ -1,15 +1,15 @@
 import { EraftError } from '../../base/errors.js';
 import { type GroupConf, ROLE } from '../../proto/group-conf.js';
 import {
-  type MembershipChange,
   decodeMembersRequest,
   encodeMembersReply,
+  type MembershipChange,
   type MembersReply,
   type NodeInfo,
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvContext } from '../context.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
+import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { PlacementHandler } from './placement-handler.js';
 
@@ -72,7 +72,12 @@ export class MembershipHandler {
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
       // The change may be queued for a long time behind a joining node. During that time the first split can place
       // shards on the drained node, so the last argument checks again that the node is empty.
-      multiRaft.changes.request(membershipChange, isWanted, finish, () => !this.#removesNode(request) || !hostsShards(request.id));
+      multiRaft.changes.request(
+        membershipChange,
+        isWanted,
+        finish,
+        () => !this.#removesNode(request) || !hostsShards(request.id),
+      );
       multiRaft.group.schedule();
     };
     if (this.#removesNode(request)) {
@@ -111,7 +116,9 @@ export class MembershipHandler {
 
   #drainTimeoutReason(node: number): string {
     const { shards } = this.#context.multiRaft.shardMap;
-    const leaderlessShards = shards.filter(({ nodes, leader }) => leader === 0 && nodes.includes(node)).map(({ group }) => group);
+    const leaderlessShards = shards
+      .filter(({ nodes, leader }) => leader === 0 && nodes.includes(node))
+      .map(({ group }) => group);
     if (leaderlessShards.length === 0) return `${TIMEOUT_PREFIX}: shards are still moving off node ${node}. Retry`;
     const reason = `shard ${leaderlessShards.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
     return `${TIMEOUT_PREFIX}: ${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
@@ -131,9 +138,15 @@ export class MembershipHandler {
   #transferLeadershipTo(id: ReplicaId): void {
     const { multiRaft } = this.#context;
     if (multiRaft.membership.conf.members.get(id)?.role !== ROLE.voter)
-      throw new EraftError('ERAFT_BAD_REQUEST', `cannot transfer leadership to node ${id}: it is not a voter in this cluster`);
+      throw new EraftError(
+        'ERAFT_BAD_REQUEST',
+        `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
+      );
     if (!multiRaft.group.transferLeadership(id))
-      throw new EraftError('ERAFT_UNAVAILABLE', `cannot transfer leadership to node ${id}: it is unreachable or lagging`);
+      throw new EraftError(
+        'ERAFT_UNAVAILABLE',
+        `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
+      );
     multiRaft.group.schedule();
   }
 
@@ -141,7 +154,16 @@ export class MembershipHandler {
     const { clusterId, index } = this.#context.multiRaft.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
     const { nextId, voters, level, splitLimits } = conf;
-    const reply: MembersReply = { cluster: clusterId, bootstrapId: this.#bootstrapId, index, nextId, voters, level, splitLimits, nodes };
+    const reply: MembersReply = {
+      cluster: clusterId,
+      bootstrapId: this.#bootstrapId,
+      index,
+      nextId,
+      voters,
+      level,
+      splitLimits,
+      nodes,
+    };
     pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));
   }
 

@@ -1,6 +1,6 @@
 import type { EraftError } from '../../base/errors.js';
-import { PlacementController } from '../../cluster/controller.js';
-import type { PlanNode } from '../../cluster/plan-input.js';
+import { PlacementController } from '../../placement/controller.js';
+import type { PlanNode } from '../../placement/plan-input.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -73,7 +73,9 @@ export class PlacementHandler {
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== '');
-    return obstacle === undefined ? `${TIMEOUT_PREFIX}. Retry` : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
+    return obstacle === undefined
+      ? `${TIMEOUT_PREFIX}. Retry`
+      : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
   }
 
   /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
@@ -81,7 +83,8 @@ export class PlacementHandler {
     const { multiRaft } = this.#context;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
-    if (multiRaft.peers.get(id)?.isRepairing === true) return `node ${id} is repairing its log. Wait for the repair to finish`;
+    if (multiRaft.peers.get(id)?.isRepairing === true)
+      return `node ${id} is repairing its log. Wait for the repair to finish`;
     const localHealth = multiRaft.progress.diskFull ? 'full' : 'well';
     const health = id === multiRaft.membership.id ? localHealth : multiRaft.group.raft.healthOf(id);
     return health === 'well' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
@@ -126,10 +129,18 @@ export class PlacementHandler {
     // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
-      const isReplaced = canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const isReplaced =
+        canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
       const { machine = '', zone = '' } = multiRaft.labelsOf(id);
       const remainsInCluster = !isReplaced && !this.#isDraining(id);
-      return { id, machine, zone, remainsInCluster, isHealthy: eligible.has(id), isPartiallyPartitioned: multiRaft.hasBrokenLink(id) };
+      return {
+        id,
+        machine,
+        zone,
+        remainsInCluster,
+        isHealthy: eligible.has(id),
+        isPartiallyPartitioned: multiRaft.hasBrokenLink(id),
+      };
     });
   }
 }

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import type { SystemKeys } from '../../cluster/system-keys.js';
+import type { SystemKeys } from '../../placement/system-keys.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -47,8 +47,11 @@ export class SystemKeyClient implements SystemKeys {
   }
 
   async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
-    const results = new ResultReader(await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply));
-    if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
+    const results = new ResultReader(
+      await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply),
+    );
+    if (results.status !== BATCH_STATUS.applied)
+      throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
 }

@@ -78,7 +78,8 @@ export class CachedReads {
   #shardOf(key: Uint8Array): Shard | undefined {
     const { shardMap, group } = this.#context.multiRaft;
     const { shards } = shardMap;
-    const descriptor = shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
+    const descriptor =
+      shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
     return this.#shards.get(descriptor?.group ?? group.id);
   }
 }

@@ -1,7 +1,7 @@
 import type { SendCapacity } from '../../base/send-capacity.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
-import type { ReadRound, PendingScan } from './read-round.js';
+import type { PendingScan, ReadRound } from './read-round.js';
 
 /** A read or scan that is paused because its connection lacks send capacity. For a scan, `tag` is zero. */
 export interface ParkedRead {
@@ -24,7 +24,10 @@ interface SinkQueues {
   largeReads: ParkedRead[];
 }
 
-export function canAccept({ sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity }, isLarge: boolean): boolean {
+export function canAccept(
+  { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity },
+  isLarge: boolean,
+): boolean {
   return sendCapacity === 'any' || (sendCapacity === 'small' && !isLarge);
 }
 

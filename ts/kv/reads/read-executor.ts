@@ -3,10 +3,10 @@ import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
 import type { KvContext } from '../context.js';
-import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { READ_PREFIX_BYTES, ReadRound, paddedReadBytes, type PendingScan } from './read-round.js';
+import { type PendingScan, paddedReadBytes, READ_PREFIX_BYTES, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
@@ -97,8 +97,9 @@ export class ReadExecutor {
     const isUnparked = this.#unparkedRounds.length > 0;
     if (isUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
     if (this.#scansBySink.size > 0) this.#serveScans();
-    // at the limit, the next completion schedules a turn instead
-    if ((isUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX) this.#context.multiRaft.requestTurn();
+    // At the limit, the next completion schedules a turn instead.
+    if ((isUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
+      this.#context.multiRaft.requestTurn();
   }
 
   /**
@@ -211,11 +212,11 @@ export class ReadExecutor {
   #serveScans(): void {
     const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
     for (const [sink, scans] of this.#scansBySink) {
-      // the next completion resumes this loop
+      // The next completion resumes this loop.
       if (this.#scansInFlight >= ASYNC_SCANS_MAX || this.#asyncReads.length >= ASYNC_READS_MAX) return;
       const next = scans.shift();
       this.#scansBySink.delete(sink);
-      // move the sink to the end of the map, where this loop visits it again
+      // Move the sink to the end of the map, where this loop visits it again.
       if (scans.length > 0) this.#scansBySink.set(sink, scans);
       if (next === undefined) continue;
       const { round, scan } = next;
@@ -265,7 +266,9 @@ export class ReadExecutor {
     const { stateMachine, multiRaft } = this.#context;
     const { id: group } = round.replica;
     const { bytes } = round.slab;
-    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES) : this.#output;
+    const buffer = this.#isRunSmallOnly
+      ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES)
+      : this.#output;
     let written = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
     if (written < 0 && this.#isRunSmallOnly) {
       this.#parkNextRead(round, true);
@@ -291,7 +294,8 @@ export class ReadExecutor {
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0) {
         this.#asyncReads.push(pending);
-        if (this.#isRunSmallOnly) this.#smallOnlyBodies.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
+        if (this.#isRunSmallOnly)
+          this.#smallOnlyBodies.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else multiRaft.tags.release(u32At(output, offset + 4))?.(0, output, start, start + length);
       offset += paddedReadBytes(length);
     }

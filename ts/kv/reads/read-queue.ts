@@ -1,16 +1,16 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { Replica } from '../../host/replica.js';
+import type { Replica } from '../../multiraft/replica.js';
 import type { ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { KeyExpiry } from '../expiry.js';
 import { readKeyCoverage, scanKeyCoverage } from '../key-coverage.js';
-import type { RequestBudget, PendingRequest } from '../pending-request.js';
-import type { LoadMeter } from '../splitting/load-meter.js';
-import { RevisionWaits } from './revision-waits.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { LoadMeter } from '../split/load-meter.js';
+import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
-import { type ReadExecutor, checkLocalReadsAllowed } from './read-executor.js';
+import { RevisionWaits } from './revision-waits.js';
 
 /**
  * The maximum number of ReadIndex rounds in flight, each of which holds a buffer. While the quorum is slow or
@@ -56,7 +56,13 @@ export class ReadQueue {
   readonly #meter: LoadMeter;
   #nextReadId = 1;
 
-  constructor(context: KvContext, replica: Replica<PendingRequest>, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
+  constructor(
+    context: KvContext,
+    replica: Replica<PendingRequest>,
+    shared: SharedReadState,
+    expiry: KeyExpiry,
+    meter: LoadMeter,
+  ) {
     this.#meter = meter;
     this.#expiry = expiry;
     this.#context = context;

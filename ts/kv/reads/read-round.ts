@@ -1,5 +1,5 @@
-import type { Replica } from '../../host/replica.js';
-import { type BufferPool, Slab } from '../../host/log/staging.js';
+import { type BufferPool, Slab } from '../../multiraft/log/staging.js';
+import type { Replica } from '../../multiraft/replica.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { PendingRequest } from '../pending-request.js';
 

@@ -95,7 +95,8 @@ export class ReadSnapshotTracker {
     if (frame[0] !== FRAME.scanPage) return;
     const { more, snapshot } = decodeScanPage(frameBody(frame));
     if (!more) this.#open.delete(requestedId);
-    else if (isDelivered) this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
+    else if (isDelivered)
+      this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
     else if (requestedId === SNAPSHOT.open) this.#closeSnapshot(snapshot, pending.group); // the client never received its id
   }
 }

@@ -1,13 +1,13 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { Replica } from '../../host/replica.js';
+import type { Replica } from '../../multiraft/replica.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import type { CoversKeys } from '../key-coverage.js';
-import { revisionProbeFrame, LINEARIZABLE_PROBE } from '../revision-probe.js';
-import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
 interface RevisionWait {
@@ -104,7 +104,8 @@ export class RevisionWaits {
     const descriptor = this.#context.stateMachine.keyRange(this.#replica.id);
     // There may be many waits, so their keys are checked only after a split.
     const isRangeUnchanged =
-      descriptor === null || (descriptor.system === this.#lastDescriptor?.system && equalBytes(descriptor.end, this.#lastDescriptor.end));
+      descriptor === null ||
+      (descriptor.system === this.#lastDescriptor?.system && equalBytes(descriptor.end, this.#lastDescriptor.end));
     this.#lastDescriptor = descriptor;
     this.#waits = this.#waits.filter(({ pending, minRevision, coversKeys, resume }) => {
       if (pending.releaseIfAbandoned()) return false;
@@ -116,7 +117,9 @@ export class RevisionWaits {
       resume();
       return false;
     });
-    this.#unprobed = this.#unprobed.filter(({ pending, minRevision }) => minRevision > appliedRevision && !pending.releaseIfAbandoned());
+    this.#unprobed = this.#unprobed.filter(
+      ({ pending, minRevision }) => minRevision > appliedRevision && !pending.releaseIfAbandoned(),
+    );
   }
 
   // SAFETY: a read may be served below its `minRevision`. That revision may come from another shard, and an idle shard
@@ -138,7 +141,10 @@ export class RevisionWaits {
       else this.#unprobed = this.#unprobed.concat(probed); // retry on the next tick
     };
     this.#isProbing = true;
-    this.#context.submit(revisionProbeFrame(this.#replica.id, descriptor, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs), { alive: true, reply });
+    this.#context.submit(
+      revisionProbeFrame(this.#replica.id, descriptor, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs),
+      { alive: true, reply },
+    );
   }
 
   #capMinRevisions(probed: readonly RevisionWait[], leaderRevision: number): void {

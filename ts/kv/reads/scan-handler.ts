@@ -1,5 +1,5 @@
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
-import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
+import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -29,12 +29,21 @@ export class ScanHandler {
   readonly #notifyPeer: (frame: Uint8Array, node: number) => void;
 
   /** @param notifyPeer - Sends a frame to a peer, and ignores the response. */
-  constructor(deps: ScanHandlerDeps, leaderDispatcher: LeaderDispatcher, notifyPeer: (frame: Uint8Array, node: number) => void) {
+  constructor(
+    deps: ScanHandlerDeps,
+    leaderDispatcher: LeaderDispatcher,
+    notifyPeer: (frame: Uint8Array, node: number) => void,
+  ) {
     this.#deps = deps;
     this.#leaderDispatcher = leaderDispatcher;
     this.#notifyPeer = notifyPeer;
     const { readSnapshotsMax, readSnapshotIdleMs, context } = deps;
-    this.readSnapshots = new ReadSnapshotTracker(readSnapshotsMax, readSnapshotIdleMs, context.clock, (snapshotId, group) => this.#closeSnapshot(snapshotId, group));
+    this.readSnapshots = new ReadSnapshotTracker(
+      readSnapshotsMax,
+      readSnapshotIdleMs,
+      context.clock,
+      (snapshotId, group) => this.#closeSnapshot(snapshotId, group),
+    );
   }
 
   /**
@@ -78,6 +87,7 @@ export class ScanHandler {
     const { context, shards } = this.#deps;
     context.stateMachine.closeReadSnapshot(snapshotId);
     const { role = 'leader', leader = 0 } = shards.get(group)?.replica.raft ?? {};
-    if (role !== 'leader' && leader !== 0) this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, 0), nodeOf(leader));
+    if (role !== 'leader' && leader !== 0)
+      this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, 0), nodeOf(leader));
   }
 }

@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { FRAME } from '../../proto/frame.js';
-import { decodeForward, encodeForward, randomInitialId, PEER_FRAME } from '../../proto/peer-frames.js';
+import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
@@ -57,7 +57,8 @@ export class Forwarder {
     const request = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const copy = copySlice(frame, 0, frame.length);
-    if (!network.send(target, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy])) return false;
+    if (!network.send(target, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy]))
+      return false;
     this.#nextId += 1;
     this.#inFlight.add(request, { pending, target });
     if (pending.isWatch) this.#watchIds.add(request);
@@ -101,7 +102,8 @@ export class Forwarder {
 
   /** Removes abandoned requests, whose responses may never arrive. */
   #sweep(): void {
-    for (const request of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned())) this.#remove(request);
+    for (const request of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned()))
+      this.#remove(request);
     this.#sweepThreshold = Math.max(1024, 2 * this.#inFlight.size);
   }
 }

@@ -54,7 +54,8 @@ export class HandshakeHandler {
   handle(body: Uint8Array, pending: PendingRequest): void {
     const { clock, multiRaft } = this.#context;
     const hello = decodeHello(body);
-    if (multiRaft.membership.clusterId === '') this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
+    if (multiRaft.membership.clusterId === '')
+      this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
     else this.#sendWelcome(hello, pending);
   }
 

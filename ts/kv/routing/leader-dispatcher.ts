@@ -1,5 +1,5 @@
-import type { Replica } from '../../host/replica.js';
-import { replicaOnNode } from '../../host/shards/shard-members.js';
+import type { Replica } from '../../multiraft/replica.js';
+import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -27,13 +27,19 @@ export class LeaderDispatcher {
    * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
    * during a leadership transfer, the request is queued.
    */
-  dispatch(frame: Uint8Array, pending: PendingRequest, { replica, leaderWaitQueue, leaderHints }: Shard, handleLocally: () => void): void {
+  dispatch(
+    frame: Uint8Array,
+    pending: PendingRequest,
+    { replica, leaderWaitQueue, leaderHints }: Shard,
+    handleLocally: () => void,
+  ): void {
     const { raft } = replica;
     const isLeaderOnly = pending.isLeaderOnly;
     const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
     if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
     else if (raft.role === 'leader') handleLocally();
-    else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending)) this.#context.rejectNotLeader(pending);
+    else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending))
+      this.#context.rejectNotLeader(pending);
     else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
       if (!isLeaderOnly) leaderHints.sendHintOnce(pending.requester);
     } else leaderWaitQueue.enqueue(frame, pending);

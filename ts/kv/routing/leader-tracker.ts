@@ -4,9 +4,9 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
 import type { LocalShards } from '../local-shards.js';
 import type { Shard } from '../shard.js';
-import { RemovedNodeRedirect } from './removed-redirect.js';
 import { type LeaderHints, notLeaderError } from './leader-hints.js';
 import { explainNoLeader } from './no-leader.js';
+import { RemovedNodeRedirect } from './removed-redirect.js';
 
 interface LeaderTrackerOptions extends Pick<KvContext, 'multiRaft' | 'network' | 'clock' | 'counters'> {
   readonly nodeId: number;
@@ -85,7 +85,9 @@ export class LeaderTracker {
     const membersWithAddress = membership.ids.filter((member) => this.addressOf(member) !== '');
     const shouldRedirect = leader === 0 && membershipState === 'removed';
     const others = membersWithAddress.filter((member) => member !== this.#options.nodeId);
-    const id = shouldRedirect ? this.#removedRedirect.currentTarget(this.#options.clock.now(), others, transferee) : leader;
+    const id = shouldRedirect
+      ? this.#removedRedirect.currentTarget(this.#options.clock.now(), others, transferee)
+      : leader;
     const endpoints = membersWithAddress.map((member) => this.addressOf(member)).join(',');
     const hint = { id, address: this.addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
     if (leaderHints.update(hint, endpoints)) this.#options.counters.leaderChanges++;

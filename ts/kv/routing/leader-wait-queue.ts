@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
-import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { rejectIfStaleRoute } from './stale-route.js';
 
 interface QueuedRequest {
@@ -64,7 +64,8 @@ export class LeaderWaitQueue {
   /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
   sweep(): void {
     const isPending = ({ pending }: QueuedRequest): boolean => !pending.releaseIfAbandoned();
-    for (const { frame, pending } of this.#requests.filter(isPending)) rejectIfStaleRoute(this.#context, frame, pending);
+    for (const { frame, pending } of this.#requests.filter(isPending))
+      rejectIfStaleRoute(this.#context, frame, pending);
     this.#requests = this.#requests.filter(isPending);
   }
 

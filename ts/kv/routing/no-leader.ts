@@ -1,5 +1,5 @@
-import type { Replica } from '../../host/replica.js';
-import type { MultiRaft } from '../../host/multi-raft.js';
+import type { MultiRaft } from '../../multiraft/multi-raft.js';
+import type { Replica } from '../../multiraft/replica.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
@@ -59,6 +59,8 @@ export function explainNoRemoteLeader(nodeView: NodeView, group: number): string
 
 function describeUnreachableNode(id: ReplicaId, { multiRaft }: NodeView): string {
   const { ms, wasConnected } = multiRaft.disconnectedFor(id);
-  const duration = wasConnected ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
+  const duration = wasConnected
+    ? `unreachable for ${Math.round(ms / 1_000)} s`
+    : 'never reached since this node started';
   return `node ${id} (${multiRaft.peers.get(id)?.error?.reason ?? multiRaft.membership.addressOf(id)}; ${duration})`;
 }

@@ -4,7 +4,7 @@ import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacit
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
-import type { ResponseSink, Requester } from '../requester.js';
+import type { Requester, ResponseSink } from '../requester.js';
 
 /**
  * Above this many queued bytes, only small responses are sent to a peer, because Raft messages share the same queue.

@@ -1,34 +1,34 @@
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { MultiRaft } from '../../host/multi-raft.js';
+import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../../proto/backup-frames.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { encodeError, encodeStatusReply } from '../../proto/connection-frames.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, type FrameHeader, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
-import { decodeBatchKind } from '../../proto/txn.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
 import { encodeShardMap } from '../../proto/shard-map.js';
 import { malformed } from '../../proto/table-reader.js';
+import { decodeBatchKind } from '../../proto/txn.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { UserHandler } from '../access/user-handler.js';
 import type { MembershipHandler } from '../admin/membership-handler.js';
 import type { PlacementHandler } from '../admin/placement-handler.js';
-import { asEraftError } from '../responses.js';
-import type { BackupHandler } from '../backups/backup-handler.js';
-import type { CompactionHandler } from '../backups/compaction-handler.js';
-import type { CrossShardSnapshotHandler } from '../cuts/handler.js';
+import type { UserHandler } from '../auth/user-handler.js';
+import type { BackupHandler } from '../backup/backup-handler.js';
+import type { CompactionHandler } from '../backup/compaction-handler.js';
+import type { CrossShardSnapshotHandler } from '../cross-shard-snapshot/handler.js';
 import { type DeadlineWheel, PendingRequest } from '../pending-request.js';
 import { ScanHandler, type ScanHandlerDeps } from '../reads/scan-handler.js';
 import { DISCARD_RESPONSE, type Requester } from '../requester.js';
+import { asEraftError } from '../responses.js';
 import type { Shard } from '../shard.js';
 import type { StatusCollector } from '../status/status-collector.js';
-import type { RemoteShardRouter } from './remote-shards.js';
 import type { HandshakeHandler } from './handshake.js';
-import { rejectIfStaleRoute } from './stale-route.js';
 import { LeaderDispatcher } from './leader-dispatcher.js';
+import type { RemoteShardRouter } from './remote-shards.js';
+import { rejectIfStaleRoute } from './stale-route.js';
 
 /** The handlers to which the router dispatches frames. */
 export interface RouterDeps extends ScanHandlerDeps {
@@ -64,7 +64,9 @@ export class Router {
   constructor(deps: RouterDeps) {
     this.#deps = deps;
     this.#leaderDispatcher = new LeaderDispatcher(deps.context, deps.forwarder);
-    this.#scans = new ScanHandler(deps, this.#leaderDispatcher, (frame, to) => this.sendToPeer(frame, DISCARD_RESPONSE, to));
+    this.#scans = new ScanHandler(deps, this.#leaderDispatcher, (frame, to) =>
+      this.sendToPeer(frame, DISCARD_RESPONSE, to),
+    );
   }
 
   /** Rejects all future requests with the error that `makeError` returns. */
@@ -177,7 +179,8 @@ export class Router {
       const isLocal = shard !== undefined && (shard.replica.id === metaGroup || shard.replica.applier.applied > 0);
       if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isLocal ? shard : undefined);
-      else if (header.kind === FRAME.crossShardSnapshot) this.#onCrossShardSnapshot(frame, pending, isLocal ? shard : undefined);
+      else if (header.kind === FRAME.crossShardSnapshot)
+        this.#onCrossShardSnapshot(frame, pending, isLocal ? shard : undefined);
       else if (!isLocal) this.#routeToRemoteShard(frame, pending);
       else this.#dispatch(frame, pending, shard);
     } catch (error) {
@@ -225,7 +228,9 @@ export class Router {
         break;
       case FRAME.placement:
         pending.isAdminChange = decodePlacementRequest(frameBody(frame)).type !== 'shards';
-        this.#leaderDispatcher.dispatch(frame, pending, shard, () => this.#deps.placement.handle(frameBody(frame), pending));
+        this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
+          this.#deps.placement.handle(frameBody(frame), pending),
+        );
         break;
       case FRAME.compact:
         this.#onCompact(frame, pending);
@@ -242,8 +247,13 @@ export class Router {
     const body = frameBody(frame);
     const head = decodeReadSummary(body);
     shard.transactions.retryIfBlocked(frame, pending);
-    if (head.isFromCrossShardSnapshot) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the cross-shard snapshot is no longer open on this node. Retry the read');
-    if (head.linearizable) this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addRead(body, head, pending));
+    if (head.isFromCrossShardSnapshot)
+      throw new EraftError(
+        'ERAFT_SNAPSHOT_LOST',
+        'the cross-shard snapshot is no longer open on this node. Retry the read',
+      );
+    if (head.linearizable)
+      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addRead(body, head, pending));
     else shard.reads.addRead(body, head, pending);
   }
 
@@ -273,7 +283,8 @@ export class Router {
         'the cursor belongs to another cluster, or predates a restore. Start a new watch',
       );
     if (shard === undefined) this.#routeToRemoteShard(frame, pending);
-    else if (shard.changeFeed.isStalled) this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.changeFeed.handle(request, pending));
+    else if (shard.changeFeed.isStalled)
+      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.changeFeed.handle(request, pending));
     else shard.changeFeed.handle(request, pending);
   }
 
@@ -285,10 +296,7 @@ export class Router {
     const { multiRaft, backups, forwarder } = this.#deps;
     if (request.node === multiRaft.membership.id || request.node === 0) backups.handle(request, pending);
     else if (pending.isLeaderOnly || !forwarder.forward(frame, pending, request.node)) {
-      throw new EraftError(
-        'ERAFT_UNAVAILABLE',
-        `node ${request.node}, which is producing the backup, is unreachable`,
-      );
+      throw new EraftError('ERAFT_UNAVAILABLE', `node ${request.node}, which is producing the backup, is unreachable`);
     }
   }
 
@@ -311,7 +319,8 @@ export class Router {
 
   #onStatus(pending: PendingRequest): void {
     const { group, requestId } = pending;
-    const respond = (status: unknown): void => pending.reply(encodeStatusReply(JSON.stringify(status), group, requestId));
+    const respond = (status: unknown): void =>
+      pending.reply(encodeStatusReply(JSON.stringify(status), group, requestId));
     if (pending.isLeaderOnly) respond(this.#deps.statusCollector.detailedStatus());
     else void this.#deps.statusCollector.clusterStatus(this.#peerTimeoutMs(pending)).then(respond);
   }

@@ -14,6 +14,9 @@ import type { PendingRequest } from '../pending-request.js';
 /** Rejects a request that was routed with an outdated shard map. Returns false if the route matches this node's map. */
 export function rejectIfStaleRoute(context: KvContext, frame: Uint8Array, pending: PendingRequest): boolean {
   if (!context.multiRaft.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
-  context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split. Refresh the shard map`));
+  context.reject(
+    pending,
+    new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split. Refresh the shard map`),
+  );
   return true;
 }

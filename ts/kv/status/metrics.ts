@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../../base/errors.js';
-import type { SnapshotCounts } from '../../host/snapshots/manager.js';
+import type { SnapshotCounts } from '../../multiraft/snapshot/manager.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { StorageStats } from '../../storage/index.js';

@@ -1,7 +1,7 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import type { ShardMapCache } from '../../cluster/shard-map-cache.js';
-import type { MultiRaft } from '../../host/multi-raft.js';
+import type { MultiRaft } from '../../multiraft/multi-raft.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -14,7 +14,10 @@ const LIST_BYTES_MAX = 2 * MiB;
 const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
 /** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
-export function listShards(shardMap: ShardMapCache): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
+export function listShards(shardMap: ShardMapCache): {
+  readonly shards: readonly ShardStatus[];
+  readonly shardCount: number;
+} {
   const { shards } = shardMap.map;
   const listed: ShardStatus[] = [];
   let bytes = 0;

@@ -1,6 +1,6 @@
 import { highestLevel } from '../../base/feature-level.js';
 import { decodeStatusReply } from '../../proto/connection-frames.js';
-import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
+import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -8,8 +8,14 @@ import { mergeTlsStatus } from '../../tls/status.js';
 import type { PeerError } from '../../transport/peer-error.js';
 import type { Requester } from '../requester.js';
 import type { KvServiceOptions } from '../service.js';
-import { listShards, countLocalShards } from './shard-list.js';
-import { type ClusterStatus, type PeerStatus, type NodeRole, type NodeStatus, unreachableNodeStatus } from './status.js';
+import { countLocalShards, listShards } from './shard-list.js';
+import {
+  type ClusterStatus,
+  type NodeRole,
+  type NodeStatus,
+  type PeerStatus,
+  unreachableNodeStatus,
+} from './status.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
 
@@ -78,7 +84,9 @@ export class StatusCollector {
       snapshotIndex: snapshot?.index ?? 0,
       installing: multiRaft.groups.some((group) => group.raft.installing),
       diskFull,
-      ...(this.#isStorageClosed ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(multiRaft, stateMachine)),
+      ...(this.#isStorageClosed
+        ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 }
+        : countLocalShards(multiRaft, stateMachine)),
       uid: multiRaft.membership.uid,
       version,
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
@@ -160,7 +168,13 @@ export class StatusCollector {
           connected: network.connected(id),
           uid: multiRaft.membership.uidOf(id) ?? null,
           ...(peerError === null ? {} : peerErrorFields(peerError)),
-          ...(peerProgress === undefined ? {} : { match: peerProgress.match, replicationState: peerProgress.state, beyondRetention: peerProgress.beyondRetention }),
+          ...(peerProgress === undefined
+            ? {}
+            : {
+                match: peerProgress.match,
+                replicationState: peerProgress.state,
+                beyondRetention: peerProgress.beyondRetention,
+              }),
         };
       });
   }
@@ -180,9 +194,14 @@ export class StatusCollector {
 
   #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
     const { multiRaft } = this.#options;
-    const unreachableStatus = unreachableNodeStatus(id, multiRaft.clientAddressOf(id), multiRaft.membership.addressOf(id));
+    const unreachableStatus = unreachableNodeStatus(
+      id,
+      multiRaft.clientAddressOf(id),
+      multiRaft.membership.addressOf(id),
+    );
     return new Promise((resolve) => {
-      const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
+      const reply = (frame: Uint8Array): void =>
+        resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       const isSent = this.#sendToPeer(
         encodeFrame(FRAME.status, multiRaft.group.id, 0, 0, EMPTY_BYTES),
         { alive: true, reply },

@@ -1,10 +1,10 @@
-import type { SplitLimits, BlockedSplit } from '../../proto/splitting.js';
-import type { PeerStatus, NodeRole, ShardStatus } from '../../proto/status.js';
+import type { BlockedSplit, SplitLimits } from '../../proto/splitting.js';
+import type { NodeRole, PeerStatus, ShardStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsStatus } from '../../tls/status.js';
 
-export type { PeerStatus, NodeRole };
+export type { NodeRole, PeerStatus };
 
 /**
  * The status of one node. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.

@@ -48,7 +48,8 @@ export class VitalSigns {
     const { syncCount, syncMicros } = storage.stats();
     const now = { at: clock.now(), term: multiRaft.group.raft.term, syncCount, syncMicros };
     const oldestSample = this.#recordSample(now);
-    const baseline = syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
+    const baseline =
+      syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
     const syncs = syncCount - baseline.syncCount;
     const { bounds, counts } = counters.commitSeconds.snapshot();
     return {
@@ -101,7 +102,10 @@ export class VitalSigns {
   async #pollResourceUsage(): Promise<void> {
     this.#nextPollAt = Number.POSITIVE_INFINITY;
     const ignoreError = (): undefined => undefined;
-    const [files, disk] = await Promise.all([openFiles().catch(ignoreError), diskSpaceOf(this.#deps.dir).catch(ignoreError)]);
+    const [files, disk] = await Promise.all([
+      openFiles().catch(ignoreError),
+      diskSpaceOf(this.#deps.dir).catch(ignoreError),
+    ]);
     this.#resourceUsage = { files, disk };
     this.#nextPollAt = this.#deps.clock.now() + RESOURCE_POLL_MS;
   }

@@ -3,25 +3,32 @@
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
-import type { Caller } from '../../kv/access/access-control.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
+import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
-import type { BackendRequest, BackendResponse } from '../fronts/backend.js';
 import type { ServerLimits } from '../limits.js';
 import type { ResponseMemory } from '../response-memory.js';
 import { audited } from './audit.js';
-import { rejectIfBusyAndLeaderless, type RequestContext, type Handler, type HttpDeps, parseTimeout, VALUE_BYTES_MAX } from './request-context.js';
-import { KEY_PATH, KEY_QUERY_PATH, handleKeyRequest } from './key.js';
-import { requiredHttpPermissions } from './permissions.js';
+import { ConsoleFiles } from './console-files.js';
+import { handleKeyRequest, KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { changeNodes, listNodes } from './nodes.js';
 import { checkOrigin } from './origin.js';
-import { ConsoleFiles } from './console-files.js';
+import { badRequest, Query } from './parse.js';
+import { requiredHttpPermissions } from './permissions.js';
 import { health, metrics, ready, status, trend } from './probes.js';
-import { type HttpResponse, errorResponse, HttpProblem, jsonResponse } from './problem.js';
+import { errorResponse, HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
+import {
+  type Handler,
+  type HttpDeps,
+  parseTimeout,
+  type RequestContext,
+  rejectIfBusyAndLeaderless,
+  VALUE_BYTES_MAX,
+} from './request-context.js';
 import { scan } from './scan.js';
 import { changeShards, listShards } from './shards.js';
 import { createSnapshot, streamSnapshot } from './snapshot.js';
-import { badRequest, Query } from './parse.js';
 import { transact } from './transact.js';
 import { changeUsers, listUsers, whoami } from './users.js';
 import { adaptErrorForEventSource, watch } from './watch.js';
@@ -83,10 +90,12 @@ export class HttpApi {
     this.stats.requests += 1;
     this.stats.inFlight += 1;
     const isTraced = HTTP_CHANNEL.hasSubscribers && handleRequest.path.startsWith('/v1/');
-    void (isTraced ? this.#respondTraced(handleRequest, response) : this.#respond(handleRequest, response)).finally(() => {
-      this.stats.inFlight -= 1;
-      if (this.stats.inFlight === 0) this.#onIdle?.();
-    });
+    void (isTraced ? this.#respondTraced(handleRequest, response) : this.#respond(handleRequest, response)).finally(
+      () => {
+        this.stats.inFlight -= 1;
+        if (this.stats.inFlight === 0) this.#onIdle?.();
+      },
+    );
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
@@ -152,10 +161,15 @@ export class HttpApi {
     return statusCode;
   }
 
-  async #dispatch(handleRequest: BackendRequest, response: BackendResponse, signal: AbortSignal): Promise<HttpResponse | undefined> {
+  async #dispatch(
+    handleRequest: BackendRequest,
+    response: BackendResponse,
+    signal: AbortSignal,
+  ): Promise<HttpResponse | undefined> {
     // The web console's files contain no data, so they skip the origin check. The console must load to show why its
     // requests are rejected.
-    if (this.#consoleFiles.has(handleRequest.path) && isGet(handleRequest.method)) return this.#consoleFiles.respond(handleRequest);
+    if (this.#consoleFiles.has(handleRequest.path) && isGet(handleRequest.method))
+      return this.#consoleFiles.respond(handleRequest);
     const reason = this.checkOrigin(handleRequest);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
     if (handleRequest.path === '/health' && isGet(handleRequest.method)) return health(this.#deps);
@@ -170,14 +184,23 @@ export class HttpApi {
     }
     if (handleRequest.path === '/ready') return ready({ deps }); // probes need no authentication
     // Revoking the credentials aborts reads and watches. A write in flight still gets its response.
-    const onRevoked = isGet(handleRequest.method) || handleRequest.path === '/v1/watch' ? () => response.destroy() : () => undefined;
+    const onRevoked =
+      isGet(handleRequest.method) || handleRequest.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(handleRequest.header('authorization'), handleRequest.certificate);
-    const caller = deps.service.access.authenticate({ protocol: 'http', socket: handleRequest, credentials, onRevoked });
+    const caller = deps.service.access.authenticate({
+      protocol: 'http',
+      socket: handleRequest,
+      credentials,
+      onRevoked,
+    });
     if (EraftError.is(caller)) throw caller;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
-      const body = bodyBytesMax > 0 && METHODS_WITH_BODY.has(handleRequest.method) ? await handleRequest.body(bodyBytesMax) : NO_BODY;
+      const body =
+        bodyBytesMax > 0 && METHODS_WITH_BODY.has(handleRequest.method)
+          ? await handleRequest.body(bodyBytesMax)
+          : NO_BODY;
       const rejection = caller.authorize(
         requiredHttpPermissions,
         { request: handleRequest, body },
@@ -185,7 +208,17 @@ export class HttpApi {
       );
       if (rejection !== undefined) throw rejection;
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) =>
-        handler({ request: handleRequest, body, response, deps, caller, responseMemory: this.#responseMemory, signal, closing, isBusy }),
+        handler({
+          request: handleRequest,
+          body,
+          response,
+          deps,
+          caller,
+          responseMemory: this.#responseMemory,
+          signal,
+          closing,
+          isBusy,
+        }),
       );
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
@@ -197,7 +230,12 @@ export class HttpApi {
   #findRoute(path: string): Route {
     const route = this.#routes.get(path.startsWith(KEY_PATH) ? KEY_QUERY_PATH : path);
     if (route !== undefined) return route;
-    throw new HttpProblem(404, 'PATH_NOT_FOUND', 'not-applied', 'no such path; see docs/http.md for the available ones');
+    throw new HttpProblem(
+      404,
+      'PATH_NOT_FOUND',
+      'not-applied',
+      'no such path; see docs/http.md for the available ones',
+    );
   }
 }
 
@@ -208,15 +246,28 @@ function buildRoutes({
   httpBodyBytesMax,
 }: ServerLimits): ReadonlyMap<string, Route> {
   const requests: ConcurrencyLimit = { description: 'HTTP requests are in flight', max: httpRequestsMax, active: 0 };
-  const downloads: ConcurrencyLimit = { description: 'scans and snapshot downloads are in flight', max: httpDownloadsMax, active: 0 };
+  const downloads: ConcurrencyLimit = {
+    description: 'scans and snapshot downloads are in flight',
+    max: httpDownloadsMax,
+    active: 0,
+  };
   const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
-  const route = (handlers: Readonly<Record<string, Handler>>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
+  const route = (
+    handlers: Readonly<Record<string, Handler>>,
+    concurrency?: ConcurrencyLimit,
+    bodyBytesMax = 0,
+  ): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
     return { handlers: byMethod, concurrency, bodyBytesMax };
   };
-  const keyHandlers = { GET: handleKeyRequest, PUT: handleKeyRequest, DELETE: handleKeyRequest, POST: handleKeyRequest };
+  const keyHandlers = {
+    GET: handleKeyRequest,
+    PUT: handleKeyRequest,
+    DELETE: handleKeyRequest,
+    POST: handleKeyRequest,
+  };
   return new Map([
     [KEY_QUERY_PATH, route(keyHandlers, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
@@ -254,9 +305,15 @@ async function withConcurrencyLimit(
 ): Promise<HttpResponse | undefined> {
   if (concurrency === undefined) return await handle(false);
   if (concurrency.active >= concurrency.max)
-    throw new EraftError('ERAFT_OVERLOADED', `${concurrency.max} ${concurrency.description}, which is the limit of this server; retry later`);
+    throw new EraftError(
+      'ERAFT_OVERLOADED',
+      `${concurrency.max} ${concurrency.description}, which is the limit of this server; retry later`,
+    );
   if (fairShare !== undefined && concurrency.active + fairShare.requiredReserve(concurrency) >= concurrency.max)
-    throw new EraftError('ERAFT_OVERLOADED', `${concurrency.active} ${concurrency.description}, and the remaining capacity is reserved for other users; retry later`);
+    throw new EraftError(
+      'ERAFT_OVERLOADED',
+      `${concurrency.active} ${concurrency.description}, and the remaining capacity is reserved for other users; retry later`,
+    );
   concurrency.active += 1;
   fairShare?.adjustUsage(concurrency, 1);
   try {
@@ -279,7 +336,8 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
 
 async function openSession(exchange: RequestContext): Promise<HttpResponse> {
   const { request, deps } = exchange;
-  if (request.header('idempotency-key') !== '') throw badRequest('a request that opens a session must not have an Idempotency-Key');
+  if (request.header('idempotency-key') !== '')
+    throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
   rejectIfBusyAndLeaderless(exchange, query.bytes('key') ?? '');
   const session = await deps.idempotent.register(query.bytes('key'), parseTimeout(query));

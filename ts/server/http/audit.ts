@@ -1,11 +1,24 @@
-// Audit logging for administrative HTTP requests. Action names match those of frames (ts/kv/access/frame-auditor.ts).
+// Audit logging for administrative HTTP requests. Action names match those of frames (ts/kv/auth/frame-auditor.ts).
 import { EraftError } from '../../base/errors.js';
-import type { AuditAction } from '../../kv/access/audit.js';
-import type { RequestContext, Handler } from './request-context.js';
+import type { AuditAction } from '../../kv/auth/audit.js';
+import type { Handler, RequestContext } from './request-context.js';
 import { parseRights } from './users.js';
 
 /** Other parameters are not logged. The handlers reject them, and they could contain a misplaced secret. */
-const AUDITED_PARAMETERS = ['id', 'by', 'count', 'key', 'node', 'nodes', 'force', 'size', 'load', 'name', 'ttlMs', 'retireMs'];
+const AUDITED_PARAMETERS = [
+  'id',
+  'by',
+  'count',
+  'key',
+  'node',
+  'nodes',
+  'force',
+  'size',
+  'load',
+  'name',
+  'ttlMs',
+  'retireMs',
+];
 /**
  * Matches the id of a node, shard or token. Other values are not logged, because users may pass the token itself by
  * mistake.
@@ -35,8 +48,13 @@ export function audited(subject: string, handler: Handler): Handler {
 function auditActionOf(subject: string, { request, body }: RequestContext): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';
-  const parameters = [...query].filter(([name, text]) => AUDITED_PARAMETERS.includes(name) && (name !== 'id' || ID_PATTERN.test(text)));
-  const redacted = parameters.map(([name, text]) => [name, text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, VALUE_LENGTH_MAX)]);
+  const parameters = [...query].filter(
+    ([name, text]) => AUDITED_PARAMETERS.includes(name) && (name !== 'id' || ID_PATTERN.test(text)),
+  );
+  const redacted = parameters.map(([name, text]) => [
+    name,
+    text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, VALUE_LENGTH_MAX),
+  ]);
   const details = { ...Object.fromEntries(redacted), ...(body.length > 0 && { rights: parseRights(body) }) };
   return { action: /^[a-z]{1,16}$/.test(op) ? `${subject}.${op}` : subject, details };
 }

@@ -4,13 +4,13 @@ import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import type { BackendRequest } from '../fronts/backend.js';
-import { type HttpResponse, HttpProblem } from './problem.js';
+import type { BackendRequest } from '../backends/backend.js';
+import { HttpProblem, type HttpResponse } from './problem.js';
 
 const CONTENT_TYPES: ReadonlyMap<string, string> = new Map([
   ['/', 'text/html; charset=utf-8'],
-  ['/page.js', 'text/javascript; charset=utf-8'],
-  ['/page.css', 'text/css; charset=utf-8'],
+  ['/console.js', 'text/javascript; charset=utf-8'],
+  ['/console.css', 'text/css; charset=utf-8'],
   ['/icon.svg', 'image/svg+xml'],
 ]);
 
@@ -66,14 +66,15 @@ export class ConsoleFiles {
   #load(path: string): Promise<LoadedFile> {
     return load(path === '/' ? '/index.html' : path).catch(() => {
       this.#cache.delete(path);
-      const message = 'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
+      const message =
+        'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
       throw new HttpProblem(404, 'PATH_NOT_FOUND', null, message);
     });
   }
 }
 
 async function load(path: string): Promise<LoadedFile> {
-  const plain = await readFile(new URL(`../../../page${path}`, import.meta.url));
+  const plain = await readFile(new URL(`../../console${path}`, import.meta.url));
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
   return { plain, gzipped: await promisify(gzip)(plain), etag };
 }

@@ -16,12 +16,12 @@ import type { Condition, Operation } from '../../client/key-value.js';
 import { operationCommand } from '../../client/options.js';
 import type { Requester } from '../../kv/requester.js';
 import {
+  allocateWriteFrame,
   COMMAND,
   COMMAND_FLAG,
   CommandBuffer,
-  generateSessionSecret,
-  allocateWriteFrame,
   encodeRegisterFrame,
+  generateSessionSecret,
   type SessionCredentials,
   stampRequest,
   stampSession,
@@ -29,20 +29,27 @@ import {
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
-import { META_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
+import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
-import { decodeShardMap, encodeShardsRequest, INITIAL_SHARD_MAP, shardIndexOf, type ShardMap } from '../../proto/shard-map.js';
+import {
+  decodeShardMap,
+  encodeShardsRequest,
+  INITIAL_SHARD_MAP,
+  type ShardMap,
+  shardIndexOf,
+} from '../../proto/shard-map.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ServedService } from '../node-interface.js';
-import { HttpProblem } from './problem.js';
 import { badRequest } from './parse.js';
-import type { FailedCondition, HttpWriteResult, HttpWrite } from './writes.js';
+import { HttpProblem } from './problem.js';
+import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
 
 /** The number of most recent writes whose results a session retains. */
 const RESULTS_RETAINED = 16;
 const EMPTY = new Uint8Array(0);
 const HEADER_BYTES_MAX = 1 * KiB;
-const SESSION_EXPIRED_MESSAGE = 'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
+const SESSION_EXPIRED_MESSAGE =
+  'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
 export interface IdempotencyKey {
   readonly group: number;
@@ -176,7 +183,10 @@ export class IdempotentWriter implements Requester {
         const result = await this.#sendWrite(frame, key.group, remainingMs);
         if (result.status !== BATCH_STATUS.wrongShard && result.status !== BATCH_STATUS.blocked) return result;
         if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.wrongShard))
-          throw new EraftError('ERAFT_UNAVAILABLE', 'the keys are temporarily locked or moving to another shard; retry');
+          throw new EraftError(
+            'ERAFT_UNAVAILABLE',
+            'the keys are temporarily locked or moving to another shard; retry',
+          );
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
       }
@@ -262,12 +272,12 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     case COMMAND_STATUS.conditionFailed:
       return { ok: false, failed: failedConditions(result, write.when) };
     case COMMAND_STATUS.notANumber:
-      throw new EraftError(
-        'ERAFT_NOT_A_NUMBER',
-        'the stored value is not a decimal integer; nothing was written',
-      );
+      throw new EraftError('ERAFT_NOT_A_NUMBER', 'the stored value is not a decimal integer; nothing was written');
     case COMMAND_STATUS.overLimit:
-      throw new EraftError('ERAFT_OUT_OF_RANGE', 'the result would exceed the value size limit or the safe integer range; nothing was written');
+      throw new EraftError(
+        'ERAFT_OUT_OF_RANGE',
+        'the result would exceed the value size limit or the safe integer range; nothing was written',
+      );
     case COMMAND_STATUS.retryLater:
       throw new EraftError(
         'ERAFT_OVERLOADED',

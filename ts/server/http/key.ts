@@ -2,9 +2,9 @@
 // second form works for every key, because many clients remove dot segments from a path, even encoded ones.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './request-context.js';
-import { type HttpResponse, HttpProblem, jsonResponse } from './problem.js';
-import { badRequest, parseIntegerInRange, percentDecode, Query, parseEtagRevision } from './parse.js';
+import { badRequest, parseEtagRevision, parseIntegerInRange, percentDecode, Query } from './parse.js';
+import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext, rejectIfBusyAndLeaderless, selectWriter } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
@@ -30,7 +30,10 @@ export async function handleKeyRequest(context: RequestContext): Promise<HttpRes
 }
 
 /** Returns the key from the path or query, and the other parameters. @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED */
-function parseKeyAndQuery(context: RequestContext, allowedParameters: readonly string[]): { key: Uint8Array; query: Query } {
+function parseKeyAndQuery(
+  context: RequestContext,
+  allowedParameters: readonly string[],
+): { key: Uint8Array; query: Query } {
   const { request } = context;
   const pathKey =
     request.path === KEY_QUERY_PATH ? undefined : percentDecode(request.path.slice(KEY_PATH.length), 'key');
@@ -79,9 +82,11 @@ async function modify(context: RequestContext): Promise<HttpResponse> {
 
 /** Sets or clears a key's TTL. That is safe to repeat, so it does not use a session. */
 async function touch({ request, deps, signal }: RequestContext, query: Query, key: Uint8Array): Promise<HttpResponse> {
-  if (request.header('idempotency-key') !== '') throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
+  if (request.header('idempotency-key') !== '')
+    throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
   const ttlMs = query.text('ttlMs') === 'never' ? null : query.requiredInteger('ttlMs', Number.MAX_SAFE_INTEGER);
-  if (await deps.kv.touch(key, ttlMs, { timeoutMs: parseTimeout(query), signal })) return jsonResponse(200, { ok: true });
+  if (await deps.kv.touch(key, ttlMs, { timeoutMs: parseTimeout(query), signal }))
+    return jsonResponse(200, { ok: true });
   throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'key not found');
 }
 
@@ -92,13 +97,18 @@ function parseTtl(query: Query): number | undefined {
 function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operation {
   const op = query.text('op');
   const ttlMs = parseTtl(query);
-  if (op === 'append' && ttlMs !== undefined) throw badRequest('append does not accept ttlMs; the key keeps its current TTL');
+  if (op === 'append' && ttlMs !== undefined)
+    throw badRequest('append does not accept ttlMs; the key keeps its current TTL');
   if (op === 'append') return { append: key, value: body };
   if (op !== 'increment') throw badRequest('parameter op must be append, increment or touch');
   if (body.length > NUMBER_BYTES_MAX) throw badRequest('the body of an increment must be an integer');
   const digits = toLatin1(body).trim();
   const max = Number.MAX_SAFE_INTEGER;
-  return { increment: key, ttlMs, by: digits === '' ? 1 : parseIntegerInRange(digits, -max, max, 'the body of an increment') };
+  return {
+    increment: key,
+    ttlMs,
+    by: digits === '' ? 1 : parseIntegerInRange(digits, -max, max, 'the body of an increment'),
+  };
 }
 
 function parseConditions({ request }: RequestContext, key: Uint8Array): Condition[] {

@@ -2,9 +2,9 @@
 import { UINT32_MAX } from '../../base/limits.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
-import { type RequestContext, parseTimeout } from './request-context.js';
-import { type HttpResponse, jsonResponse } from './problem.js';
 import { badRequest, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext } from './request-context.js';
 
 export async function listNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));

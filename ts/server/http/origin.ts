@@ -2,7 +2,7 @@
 // credentials on loopback, and browsers present client certificates automatically. Without this check, any open page
 // could write: forms and scripts can reach 127.0.0.1, and WebSockets have no same-origin policy.
 import { isIP } from 'node:net';
-import type { BackendRequest } from '../fronts/backend.js';
+import type { BackendRequest } from '../backends/backend.js';
 
 type RequestHeaders = Pick<BackendRequest, 'header'>;
 
@@ -13,7 +13,11 @@ type RequestHeaders = Pick<BackendRequest, 'header'>;
  *   rebinding: an attacker's name that resolves to 127.0.0.1.
  * @param advertisedAddress - Returns the address that this node advertises to clients.
  */
-export function checkOrigin(request: RequestHeaders, isLoopbackOnly: boolean, advertisedAddress: () => string): string | undefined {
+export function checkOrigin(
+  request: RequestHeaders,
+  isLoopbackOnly: boolean,
+  advertisedAddress: () => string,
+): string | undefined {
   const origin = request.header('origin');
   if (origin !== '' && !isOwnConsole(request, origin, advertisedAddress)) {
     const advice =
@@ -36,7 +40,7 @@ export function checkOrigin(request: RequestHeaders, isLoopbackOnly: boolean, ad
 //          the advertised name), or the browser reports a same-origin HTTPS request, for which it has verified the
 //          certificate.
 // Assumes: pages cannot set the Origin, Host and Sec-Fetch-Site headers.
-// Tested:  test/server/origin.test.ts; test/page/store.test.ts in a browser.
+// Tested:  test/server/origin.test.ts; test/console/store.test.ts in a browser.
 function isOwnConsole(request: RequestHeaders, origin: string, advertisedAddress: () => string): boolean {
   if (request.header('upgrade') !== '') return false; // the web console opens no WebSocket
   if (origin.startsWith('https://')) return request.header('sec-fetch-site') === 'same-origin';

@@ -12,7 +12,8 @@ export function badRequest(message: string): EraftError {
  * @throws ERAFT_BAD_REQUEST if an escape is malformed, or a character is not printable ASCII.
  */
 export function percentDecode(text: string, label: string): Uint8Array {
-  if (!/^[\x21-\x7e]*$/.test(text)) throw badRequest(`${label}: spaces, control characters and non-ASCII characters must be percent-encoded`);
+  if (!/^[\x21-\x7e]*$/.test(text))
+    throw badRequest(`${label}: spaces, control characters and non-ASCII characters must be percent-encoded`);
   const source = Buffer.from(text, 'latin1');
   const bytes = new Uint8Array(source.length);
   let length = 0;
@@ -94,7 +95,9 @@ export class Query {
   requiredOddInteger(name: string, max: number): number {
     const count = this.requiredInteger(name, max);
     if (count % 2 === 1) return count;
-    throw badRequest(`${name} must be odd, not ${count}: an even count tolerates no more failures than the odd count below it`);
+    throw badRequest(
+      `${name} must be odd, not ${count}: an even count tolerates no more failures than the odd count below it`,
+    );
   }
 
   /** Returns true for `?name`, `?name=true` and `?name=1`. @throws ERAFT_BAD_REQUEST if the value is not a boolean. */
@@ -142,7 +145,8 @@ export function parseJsonBytes(value: unknown, label: string): Uint8Array {
 export function parseEtagRevision(header: string, name: string): number {
   const match = /^"(\d{1,16})"$/.exec(header.trim());
   const revision = Number(match?.[1] ?? Number.NaN);
-  if (!Number.isSafeInteger(revision)) throw badRequest(`${name} must be a single ETag from this server, such as "42", or *`);
+  if (!Number.isSafeInteger(revision))
+    throw badRequest(`${name} must be a single ETag from this server, such as "42", or *`);
   return revision;
 }
 

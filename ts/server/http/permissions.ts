@@ -1,20 +1,25 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 import { operationCommand } from '../../client/options.js';
 import { BOUNDS, parseRange } from '../../client/range.js';
-import { ADMIN, asStaleReads, type Permission, keyPermission, OBSERVE } from '../../kv/access/access-control.js';
-import type { RequestContext } from './request-context.js';
+import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './parse.js';
+import type { RequestContext } from './request-context.js';
 import { parseTransaction } from './transact.js';
 
 /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_TOO_LARGE */
-export function requiredHttpPermissions({ request, body }: Pick<RequestContext, 'request' | 'body'>): readonly Permission[] {
+export function requiredHttpPermissions({
+  request,
+  body,
+}: Pick<RequestContext, 'request' | 'body'>): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
   // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
-  const withConsistency = (permission: Permission): Permission[] => (query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission]);
-  if (path.startsWith(KEY_PATH)) return withConsistency(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
+  const withConsistency = (permission: Permission): Permission[] =>
+    query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission];
+  if (path.startsWith(KEY_PATH))
+    return withConsistency(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':

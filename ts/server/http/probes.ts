@@ -1,8 +1,9 @@
 // Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
 // /v1/trend has a concurrency limit.
-import type { RequestContext, HttpDeps } from './request-context.js';
-import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
+
 import { Query } from './parse.js';
+import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
+import type { HttpDeps, RequestContext } from './request-context.js';
 
 /** The liveness probe. A node that is still recovering is healthy, and a failed node is not. */
 export function health(deps: HttpDeps | undefined): HttpResponse {

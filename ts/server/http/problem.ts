@@ -1,6 +1,6 @@
 // Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`.
 import { EraftError, type ErrorCode, type Outcome } from '../../base/errors.js';
-import type { ResponseHeaders } from '../fronts/backend.js';
+import type { ResponseHeaders } from '../backends/backend.js';
 
 /**
  * Error codes that exist only in the HTTP API. KeyValue reports a missing key or a failed condition as an ordinary

@@ -6,13 +6,13 @@ import type { Cluster } from '../../client/admin/cluster.js';
 import type { Users } from '../../client/admin/users.js';
 import type { KeyValue } from '../../client/key-value.js';
 import type { TrendPoint } from '../../doctor/trend.js';
-import type { Caller } from '../../kv/access/access-control.js';
-import type { BackendRequest, BackendResponse, ResponseHeaders } from '../fronts/backend.js';
+import type { Caller } from '../../kv/auth/access-control.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
 import type { ClusterStatus, ServedService } from '../node-interface.js';
 import type { ResponseMemory } from '../response-memory.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
-import type { HttpResponse } from './problem.js';
 import type { Query } from './parse.js';
+import type { HttpResponse } from './problem.js';
 import type { Writer } from './writes.js';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -85,7 +85,10 @@ export function selectWriter({ request, deps }: RequestContext): Writer {
 export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
 
 /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
-export async function writeChunk({ response, responseMemory, caller }: RequestContext, chunk: string | Uint8Array): Promise<void> {
+export async function writeChunk(
+  { response, responseMemory, caller }: RequestContext,
+  chunk: string | Uint8Array,
+): Promise<void> {
   caller.recordBytesSent(chunk.length);
   if (response.write(chunk)) return;
   responseMemory.set(response, chunk.length, () => response.destroy());

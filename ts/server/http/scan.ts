@@ -1,9 +1,15 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { writeChunk, rejectIfBusyAndLeaderless, type RequestContext, sendHeadersOnly, parseTimeout } from './request-context.js';
-import { type HttpResponse, errorResponse } from './problem.js';
 import { Query } from './parse.js';
+import { errorResponse, type HttpResponse } from './problem.js';
+import {
+  parseTimeout,
+  type RequestContext,
+  rejectIfBusyAndLeaderless,
+  sendHeadersOnly,
+  writeChunk,
+} from './request-context.js';
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [

@@ -6,9 +6,9 @@ import { configurationJson, moveWarning } from '../../client/admin/placement.js'
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { type RequestContext, parseTimeout } from './request-context.js';
-import { type HttpResponse, jsonResponse } from './problem.js';
 import { badRequest, parseIntegerInRange, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext } from './request-context.js';
 
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
@@ -58,7 +58,9 @@ async function move(cluster: Cluster, query: Query, options: CallOptions): Promi
   const targetNodes = parseNodeIds(query);
   const warning = query.flag('force') ? '' : moveWarning(await cluster.shards(options), id, targetNodes);
   if (warning === '') return await cluster.move(id, targetNodes, options);
-  throw badRequest(`${warning}, and would be unavailable while one of its nodes is down; list three nodes, or add force=true`);
+  throw badRequest(
+    `${warning}, and would be unavailable while one of its nodes is down; list three nodes, or add force=true`,
+  );
 }
 
 function configurationResponse(configuration: Configuration): HttpResponse {

@@ -1,8 +1,8 @@
 // /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/snapshot-format.md).
 import { now } from '../../base/timers.js';
-import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './request-context.js';
-import { type HttpResponse, jsonResponse } from './problem.js';
 import { Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext, sendHeadersOnly, writeChunk } from './request-context.js';
 
 /** The response body of `POST /v1/snapshot`. */
 export interface SnapshotInfo {

@@ -3,18 +3,20 @@
 import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './request-context.js';
-import { type HttpResponse, jsonResponse } from './problem.js';
 import { badRequest, parseJsonBytes, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext, rejectIfBusyAndLeaderless, selectWriter } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export async function transact(context: RequestContext): Promise<HttpResponse> {
   const query = new Query(context.request.query, ['timeout']);
   if (context.request.header('if-match') !== '' || context.request.header('if-none-match') !== '')
-    throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"');
+    throw badRequest(
+      'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
+    );
   const writer = selectWriter(context);
   const write = parseTransaction(context.body);
-  // checks only the first key's shard
+  // Checks only the first key's shard.
   for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
   const result = await writer(write, { timeoutMs: parseTimeout(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
@@ -38,7 +40,8 @@ export function parseTransaction(body: Uint8Array): HttpWrite {
   const { ops, when = [] } = parseObject(value, 'the body', ['ops', 'when']);
   if (!Array.isArray(ops) || ops.length === 0) throw badRequest('ops must be a list with at least one operation');
   if (!Array.isArray(when)) throw badRequest('when must be a list of conditions');
-  if (ops.length + when.length >= LIMITS.batchCommandsMax) throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
+  if (ops.length + when.length >= LIMITS.batchCommandsMax)
+    throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
   return { operations: ops.map(parseOperation), when: when.map(parseCondition) };
 }
 
@@ -47,14 +50,16 @@ function parseOperation(value: unknown, index: number): Operation {
   const op = parseObject(value, path, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs']);
   const kinds = ['put', 'append', 'delete', 'increment'].filter((kind) => kind in op);
   const kind = kinds[0];
-  if (kind === undefined || kinds.length > 1) throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
+  if (kind === undefined || kinds.length > 1)
+    throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
   const key = parseJsonBytes(op[kind], `${path}.${kind}`);
   const allowedField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
   for (const field of ['value', 'by']) {
     if (field in op && field !== allowedField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
   }
   const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, 1) } : {};
-  if ('ttlMs' in op && (kind === 'delete' || kind === 'append')) throw badRequest(`${path}: ${kind} does not accept ttlMs`);
+  if ('ttlMs' in op && (kind === 'delete' || kind === 'append'))
+    throw badRequest(`${path}: ${kind} does not accept ttlMs`);
   if (kind === 'delete') return { delete: key };
   if (kind === 'increment') return { increment: key, by: parseInteger(op.by ?? 1, `${path}.by`), ...expiry };
   const bytes = parseJsonBytes(op.value, `${path}.value`);
@@ -65,7 +70,8 @@ function parseCondition(value: unknown, index: number): Condition {
   const path = `when[${index}]`;
   const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists']);
   const key = parseJsonBytes(condition.key, `${path}.key`);
-  if (Object.keys(condition).length !== 2) throw badRequest(`${path} must have key, and one of revision, value, exists`);
+  if (Object.keys(condition).length !== 2)
+    throw badRequest(`${path} must have key, and one of revision, value, exists`);
   if ('revision' in condition) return { key, revision: parseInteger(condition.revision, `${path}.revision`, 0) };
   if ('value' in condition) return { key, value: parseJsonBytes(condition.value, `${path}.value`) };
   if (typeof condition.exists === 'boolean') return { key, exists: condition.exists };

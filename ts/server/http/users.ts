@@ -3,10 +3,10 @@
 import type { Users } from '../../client/admin/users.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
-import { validateRights, type Rights, TOKEN_MS_MAX } from '../../proto/users.js';
-import { type RequestContext, parseTimeout } from './request-context.js';
-import { type HttpResponse, jsonResponse } from './problem.js';
+import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
 import { badRequest, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { parseTimeout, type RequestContext } from './request-context.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
 const PARAMETERS_BY_OP = new Map([
@@ -43,7 +43,8 @@ async function applyUserChange(users: Users, { request, body, signal }: RequestC
   const options = { timeoutMs: parseTimeout(query), signal };
   const name = query.text('name') ?? '';
   if (op === 'add' || op === 'update') return jsonResponse(200, await users[op](name, parseRights(body), options));
-  if (body.length > 0) throw badRequest('only add and update accept a request body; the other operations use query parameters');
+  if (body.length > 0)
+    throw badRequest('only add and update accept a request body; the other operations use query parameters');
   if (op === 'issue') {
     const [ttlMs, retireMs] = [query.integer('ttlMs', 1, TOKEN_MS_MAX), query.integer('retireMs', 0, TOKEN_MS_MAX)];
     return jsonResponse(200, await users.issue(name, { ...options, ttlMs, retireMs }), NO_STORE_HEADERS);

@@ -6,12 +6,12 @@ import { clearInterval, setInterval } from '../../base/timers.js';
 import { onAbort } from '../../client/abort.js';
 import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { changeToJson } from '../../client/watches/change-json.js';
-import { countCursorShards } from '../../client/watches/cursor.js';
-import type { BackendRequest } from '../fronts/backend.js';
-import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './request-context.js';
-import { type HttpResponse, errorResponse } from './problem.js';
+import { changeToJson } from '../../client/watch/change-json.js';
+import { countCursorShards } from '../../client/watch/cursor.js';
+import type { BackendRequest } from '../backends/backend.js';
 import { badRequest, Query } from './parse.js';
+import { errorResponse, type HttpResponse } from './problem.js';
+import { parseTimeout, type RequestContext, sendHeadersOnly, writeChunk } from './request-context.js';
 
 const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };

@@ -43,10 +43,16 @@ export function keyValueWriter(kv: KeyValue): Writer {
       const result = await kv.transact(operations, { ...options, when });
       return result.ok ? { ok: true, revision: result.revision } : result;
     }
-    if ('delete' in singleOperation) return { ok: true, revision: (await kv.delete(singleOperation.delete, options)).revision };
-    if ('append' in singleOperation) return { ok: true, ...(await kv.append(singleOperation.append, singleOperation.value, options)) };
+    if ('delete' in singleOperation)
+      return { ok: true, revision: (await kv.delete(singleOperation.delete, options)).revision };
+    if ('append' in singleOperation)
+      return { ok: true, ...(await kv.append(singleOperation.append, singleOperation.value, options)) };
     const optionsWithTtl = { ...options, ttlMs: singleOperation.ttlMs };
-    if ('put' in singleOperation) return { ok: true, revision: (await kv.put(singleOperation.put, singleOperation.value, optionsWithTtl)).revision };
+    if ('put' in singleOperation)
+      return {
+        ok: true,
+        revision: (await kv.put(singleOperation.put, singleOperation.value, optionsWithTtl)).revision,
+      };
     return { ok: true, ...(await kv.increment(singleOperation.increment, singleOperation.by, optionsWithTtl)) };
   };
 }

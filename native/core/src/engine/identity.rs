@@ -24,7 +24,7 @@
 //!          each other, which is not enough to bootstrap. Members of the old cluster are rejected
 //!          in the same way.
 //! Assumes: `origin_id` is the random id of a snapshot or of an unsafe recovery; an uninitialized
-//!          node consults enough peers (ts/host/members/membership.ts).
+//!          node consults enough peers (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
 
 use std::fmt;

@@ -3,7 +3,7 @@
 //! Each start has an id made of a counter and 40 random bits. Nodes exchange these ids and remember
 //! the latest one of each peer. If a directory is replaced by an older copy of itself, its peers
 //! remember an incarnation that the copy does not contain, which shows that it may have lost votes
-//! and entries. ts/host/members/incarnations.ts handles that case.
+//! and entries. ts/multiraft/membership/incarnations.ts handles that case.
 //!
 //! ```text
 //! 0       8         12      16              20              24

@@ -4,7 +4,7 @@
 //! Input: `Options`, then WAL submissions, apply requests and reads from any number of handles.
 //! Output: WAL sequence numbers, queued results and responses, and a coalesced notification when
 //! there is something to poll.
-//! Out of scope: commitment and leadership (`ts/raft`, `ts/host`), and N-API (`native/binding`).
+//! Out of scope: commitment and leadership (`ts/raft`, `ts/multiraft`), and N-API (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
 //! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming deleted
@@ -277,7 +277,7 @@ fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
             thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || {
-                    // a panic has already failed the engine
+                    // A panic has already failed the engine.
                     let _ = core.catch_panic(&name, || main(&core));
                 })
                 .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))

@@ -12,35 +12,51 @@ pub mod command {
 
 extern crate alloc;
 
-/// One command, or one part of a transaction. 24 bytes.
+/// One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
 ///
-/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire, 10 keep,
-///       11 lock, 12 renew, 13 unlock, 14 redis, 15 users;
-///       parts of a transaction, right behind its header, conditions first: 16 revisionIs, 17 valueIs, 18 exists,
-///       19 absent, then operations of the kinds 1 to 4.
-/// flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
-///        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed, bit 4 = fenced (redis).
-///        bit 5 = wide: its keys may be of any group (kinds 1 to 4, 6, 8, 14; all commands of a batch or none).
-/// parts: how many part headers follow, of transact (at least 1) and redis; 0 elsewhere.
-/// number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
-///         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
-///         ever (not of locks). Else 0.
-/// Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, transact, register,
-/// touch, expire, keep, revisionIs, exists and absent.
-/// increment: value = nothing, or a time to live in ms for a key that has none, u64.
-/// journal (kind 32): increments the key by 1, with that result, and puts the value under the key followed by its new number, u64
-///          big-endian. Status 3 if a shard begins among such keys.
-/// expire: deletes the key if its time is over. Without a key it does nothing, and its record tells the time.
-/// keep: the group of this key keeps a history of its changes for the next minutes.
-/// lock, renew, unlock: value = 16 bytes that name the request; in lock the holder's value follows.
-/// deleteRange: key = first key (inclusive, empty = the first of all), value = end (exclusive, empty = none).
-/// redis: key = one of its keys, number = Unix time in ms, value = a list of commands, each a list of words; a list is
-///        | length u32 | item | for each item. Parts: 20 uses (a further key that the group must have), 21 unchanged (value = what
-///        WATCH has told of the key). Fenced: two lists of at most 64 prefixes come before the commands, of the keys that may be
-///        read, and written.
-/// users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
-///        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
-/// 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Transaction locks".
+/// ```text
+/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
+///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal.
+///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent), then
+///       operations of kinds 1 to 4.
+///       Sub-commands of redis: 20 uses, 21 unchanged.
+///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
+///       its own batch. See docs/log-format.md.
+/// flags: bit 0: return the previous entry (put and delete, outside transactions).
+///        bit 1: delete from the end of the range (deleteRange with a limit).
+///        bit 2: reply in RESP3 (redis).
+///        bit 3: do nothing if a watched key has changed (redis).
+///        bit 4: the value starts with an ACL scope (redis).
+///        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
+///               on none.
+/// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
+/// number: increment: the amount to add, within +-(2^53 - 1).
+///         revisionIs: the expected revision, or 0 to expect no entry.
+///         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
+///         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
+///         redis, users: see below. Otherwise 0.
+/// ```
+///
+/// Unused lengths must be 0. Transact and register have no key. Delete, transact, register, touch, expire,
+/// retainChanges, revisionIs, exists and absent have no value.
+///
+/// ```text
+/// increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
+/// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
+///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
+/// expire:        deletes the key if it has expired. Without a key, it only advances log time.
+/// retainChanges: makes the key's shard record its change log for the next few minutes.
+/// lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
+/// deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
+/// redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
+///                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
+///                lists of at most 64 prefixes each, for readable and for writable keys.
+/// uses:          names another key that must be in the shard.
+/// unchanged:     the value is the version of the key that WATCH returned.
+/// users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
+///                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
+///                A system scan that starts at `users` reads only that key.
+/// ```
 // struct CommandHeader, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -328,25 +344,38 @@ impl<'a> CommandHeader {
 
 }
 
-/// The outcome of one command, or of one failed condition of a transaction. 24 bytes.
+/// The result of one command, or one failed condition of a transaction, in 24 bytes.
 ///
-/// status: 0 ok, 1 condition failed, 2 not a number (increment), 3 over a limit (append, increment, deleteRange), 4 not done:
-///         what came with it in the same log record had found so much already; the same command may succeed when it comes
-///         again. Only a command of status 0 has changed anything. 2 to 4 are also those of a transaction with such an
-///         operation.
-/// flags: bit 0 = an entry is present (its revision and `value_length` bytes of data). bit 1 = a failed condition,
-///        which belongs to the transact result before it. bit 2 = the present entry's value is left out, because the
-///        reply would be too large: `value_length` is its length, and data holds nothing of it.
-/// count: transact that failed: how many failed conditions follow. A failed condition: its position among the
-///        conditions.
-/// revision: of the entry that is present; else 0.
-/// number: append: the new length. increment: the new value. deleteRange: the number of keys deleted. transact of
-///         status 2 or 3: the position of the failing operation among the operations. touch, unlock: 1 done,
-///         0 no such key or holder. lock, renew: the token, 0 = not held.
-/// keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
-/// | group u32 | cluster, 16 bytes | the key behind the group's last … |.
-/// redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, 2 (undone) with the reason,
-/// or 3 (undone) with a key that is elsewhere, and has to be named as a part.
+/// ```text
+/// status: 0 ok. Only this status means that the command changed anything.
+///         1 a condition failed.
+///         2 the stored value is not a number (increment).
+///         3 a limit was exceeded (append, increment, deleteRange).
+///         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
+///         A transaction has status 2, 3 or 4 if one of its operations has.
+/// flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
+///        bit 1: this is a failed condition of the preceding transact result.
+///        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
+/// count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
+///        the conditions.
+/// revision: the entry's revision, or 0 if no entry is present.
+/// number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
+///         transact with status 2 or 3: the index of the failed operation.
+///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
+///         lock, renew: the fencing token, or 0 if the lock is not held.
+/// ```
+///
+/// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
+/// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
+///
+/// Redis returns an entry whose revision is a result code:
+///
+/// ```text
+/// 0  the value is a list of RESP replies.
+/// 1  the same, but a watched key has changed.
+/// 2  rolled back. The value is the reason.
+/// 3  rolled back. The value is a key of another shard, which the retry must name in a sub-command.
+/// ```
 // struct CommandResult, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -602,10 +631,14 @@ impl<'a> CommandResult {
 
 }
 
-/// 16 bytes.
+/// One entry of a ReadResult or ScanPage, in 16 bytes.
 ///
-/// key_length_and_flags: bits 0 to 29: key length (scans; 0 in point reads). Bit 31: present. Bit 30 (point reads): the
-/// value is left out, because the reply would be too large: `value_length` is its length, and data holds nothing of it.
+/// ```text
+/// key_length_and_flags: bits 0 to 29: the key length in scans, and 0 in point reads.
+///                       bit 30: the value is omitted because the reply would be too large (point reads only).
+///                               `value_length` is still its length.
+///                       bit 31: the entry is present.
+/// ```
 // struct EntryHeader, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -765,12 +798,16 @@ impl<'a> EntryHeader {
 
 }
 
-/// 24 bytes, followed by the key and the value, without padding.
+/// One change, in 24 bytes. Its key and value follow without padding.
 ///
-/// kind: 1 put, 2 delete, 3 split (the keys from `key` on go on at position 0 of the group `revision`), 4 touch (no value),
-///       5 turn (the request for a lock that `key` names is the next), 6 message (`key` is that of its command, the value
-///       | length u32 | channel | message |).
-/// cause: 0 a write, 1 the key's time was over; others are of Redis commands. position: its own; 0 for a key that is told as it is.
+/// ```text
+/// kind: 1 put, 2 delete, 4 touch (no value).
+///       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
+///       5 lock available: the lock request that `key` identifies is now first in the queue.
+///       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
+/// cause: 0 a write, 1 expiry. Other values identify Redis commands.
+/// position: the change's position in the change log, or 0 for a current value from the initial scan.
+/// ```
 // struct ChangeHeader, aligned to 8
 #[repr(transparent)]
 #[derive(Clone, Copy, PartialEq)]
@@ -1029,17 +1066,22 @@ impl<'a> ChangeHeader {
 pub enum CommandBatchOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// The commands that one client sent in one turn: the unit of replication, of exactly-once and of replies.
+/// The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
+/// at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
 ///
-/// session 0: no session, no duplicate detection (sequence and acknowledged are 0). Else the batch is applied only if
-/// sequence is one more than the session's last; a known sequence is answered from the session table; results up to and
-/// including `acknowledged` may be forgotten: acknowledged < sequence <= acknowledged + LIMITS.sessionWindow. A register
-/// command stands alone in a batch with session 0; the session's id is its revision. All three are below 2^53.
+/// session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
+/// that has session 0 and a single register command. That command's revision is the session id.
 ///
-/// secret: chosen at random by whoever registers the session, and repeated in each of its batches; others have none of their
-/// batches applied there. Not 0 with a session or a register command, else 0.
-/// system: the commands are about the cluster's own rows, which some group has instead of clients' keys.
-/// At least one command; nothing but these fields: at most 128 bytes besides the headers and the data.
+/// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
+/// results.
+///
+/// acknowledged: the results up to and including this sequence may be discarded. It must hold that acknowledged <
+/// sequence <= acknowledged + LIMITS.sessionWindow. All three numbers are below 2^53.
+///
+/// secret: a random value that the client chooses at registration and repeats in every batch, so that other clients
+/// cannot use the session. It is nonzero exactly if the batch has a session or a register command.
+///
+/// system: the commands address system keys instead of client keys.
 pub struct CommandBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1238,16 +1280,24 @@ impl ::core::fmt::Debug for CommandBatch<'_> {
 pub enum ResultBatchOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// The answer to one CommandBatch.
+/// The response to one CommandBatch.
 ///
-/// status: 0 applied (now or by an earlier copy), 1 session unknown or expired, 2 sequence gap (nothing applied; send
-/// the missing ones first), 3 a duplicate whose results are forgotten: acknowledged, or larger than
-/// LIMITS.sessionResultBytesMax, 4 the session belongs to somebody else: the secret is not that of its registration (nothing applied),
-/// 5 not here: another group has some of the keys (nothing applied, and the session's next sequence is still the same),
-/// 6 held up: some of the keys are lent to another group (the same; send it again). Their commands have status 4.
-/// Command i of the batch has the revision first_revision + i; 0 with status 1, 2, 4 to 6 and acknowledged duplicates. `results`
-/// is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 5.
-/// last_sequence: the session's last applied sequence after this batch; 0 without a session, and with status 1 and 4.
+/// ```text
+/// status: 0 applied, now or by an earlier copy of the batch.
+///         1 the session is unknown or has expired.
+///         2 sequence gap. Nothing was applied; send the missing batches first.
+///         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
+///           LIMITS.sessionResultBytesMax.
+///         4 the secret does not match the session. Nothing was applied.
+///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
+///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
+///           The blocked commands have command status 4.
+/// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 6, and for
+///                 acknowledged duplicates.
+/// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
+///                1 and 4.
+/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`.
+/// ```
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1429,9 +1479,13 @@ impl ::core::fmt::Debug for ResultBatch<'_> {
 pub enum ReadBatchOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// Point reads of one client and turn, answered over one snapshot. data: the keys, without gaps.
-/// consistency: 0 linearizable, 1 stale, 2 of the cut whose id is min_revision.
-/// flags: bit 0 = no values (existence and revision only), bit 1 = absent entries have a mark as their revision. system: as in CommandBatch.
+/// The point reads that one client made in one turn. They are served from one consistent state.
+///
+/// consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
+/// flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
+/// stale read while a cross-shard transaction has locked one of its keys.
+/// data: the keys, concatenated.
+/// system: as in CommandBatch.
 pub struct ReadBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1613,7 +1667,8 @@ impl ::core::fmt::Debug for ReadBatch<'_> {
 pub enum ReadResultOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// revision: every command up to it is contained. data: for each present entry its key (scans), then its value.
+/// The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
+/// then its value.
 pub struct ReadResult<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1744,11 +1799,19 @@ impl ::core::fmt::Debug for ReadResult<'_> {
 pub enum ScanRequestOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// One page of an ordered scan. first inclusive (empty = from the start), end exclusive (empty = to the end).
-/// snapshot: 0 = the present, 1 = open a pinned view and use it, else the id of a pinned view. A view is released with
-/// the last page, on request (CloseView), or when it was not used for a while. limit and page_bytes bound this page: limit
-/// is at least 1, page_bytes counts the whole ScanPage, and the first entry always fits.
-/// first and end may be one byte longer than a key: the successor of the longest key. system: as in CommandBatch.
+/// Requests one page of an ordered scan.
+///
+/// first, end: the inclusive start and the exclusive end. Empty means unbounded. Each may be one byte longer than the
+/// key limit, so that it can express the successor of the longest key.
+///
+/// limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
+/// first entry is always returned.
+///
+/// snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
+/// snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
+/// long.
+///
+/// system: as in CommandBatch.
 pub struct ScanRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1998,8 +2061,8 @@ impl ::core::fmt::Debug for ScanRequest<'_> {
 pub enum ScanPageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// more: there are keys in the range beyond this page; go on after (before, in reverse) the last key.
-/// snapshot: the pinned view's id while there is more; else 0.
+/// more: the range has further keys. Continue after the last key, or before it in a reverse scan.
+/// snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
 pub struct ScanPage<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2164,10 +2227,14 @@ impl ::core::fmt::Debug for ScanPage<'_> {
 pub enum ChangeRequestOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// The changes of a group from `position` on, of keys from `first` on that are less than `end` (empty = no bound).
-/// kinds: bit n = changes of kind n are wanted; splits always are. page_bytes: a page ends with the command that passes them.
-/// unsent: keys from this one on are to be told as they are, when all changes to those before it have been; empty = none.
-/// waits: answer when there is something, or when most of the deadline has passed. cluster: whose position it is; empty = any.
+/// Requests a group's change log from `position`, for the keys in [first, end). An empty bound means unbounded.
+///
+/// next_unsent_key: where the initial scan of current values continues. The scan proceeds once all changes to lower
+/// keys have been sent. Empty if no scan is in progress.
+/// kinds: bit n selects changes of kind n. Splits are always returned.
+/// page_bytes: the page ends after the command that exceeds this size.
+/// long_poll: delay the response until there is a change, or until shortly before the deadline.
+/// cluster: the id of the cluster to which `position` belongs, or empty to accept any.
 pub struct ChangeRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2400,8 +2467,9 @@ impl ::core::fmt::Debug for ChangeRequest<'_> {
 pub enum ChangePageOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// position, unsent: for the next request. last: where the history ends at this replica. changes: ChangeHeader, key, value, and so
-/// on; a split is the last one.
+/// position, next_unsent_key: the values to pass in the next request.
+/// last: the end of the change log on the responding replica.
+/// changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
 pub struct ChangePage<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2549,9 +2617,12 @@ impl ::core::fmt::Debug for ChangePage<'_> {
 pub enum MemberOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// Somebody who belongs to a group. id: of the replica; the lower 32 bits are its node. uid: of its data folder; 0: nobody has vouched for one yet. role, a sum: 1 votes, 2 voted in the
-/// configuration before, while the group passes from one to the other, 4 learner. address: where other replicas reach it; empty: where
-/// their options say.
+/// One member of a group.
+///
+/// id: the replica id. Its lower 32 bits are the node id.
+/// uid: the id of the node's data directory, or 0 if none has been recorded yet.
+/// role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
+/// address: the node's peer address. If it is empty, each peer uses the address from its own options.
 pub struct Member<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -2699,10 +2770,13 @@ impl ::core::fmt::Debug for Member<'_> {
 pub enum ConfStateOffset {}
 #[derive(Copy, Clone, PartialEq)]
 
-/// The members of a group: payload of a conf record. next_id: nobody has had this id yet, nor any above; 0: no member was ever changed.
-/// voters: so many are to vote, if there are as many. level: the feature level in force; level_since: the first version of eraft that
-/// understands it. Versions that do not must still be able to read these two, or they cannot say why they refuse. parent: the group
-/// that this one was a part of, in the membership that it began with; else 0.
+/// A group's configuration, which is the payload of a configuration entry.
+///
+/// next_id: the lowest id that has never been assigned, or 0 if membership has never changed.
+/// voters: the target number of voters.
+/// level, level_since: the active feature level, and the first eraft version that supports it. Older versions must
+/// still be able to read these two fields, so that they can explain why they refuse to start.
+/// parent: in the initial configuration of a split child, the parent group. Otherwise 0.
 pub struct ConfState<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }

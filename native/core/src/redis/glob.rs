@@ -1,4 +1,4 @@
-//! Glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/redis/glob.ts`
+//! Glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/server/redis/glob.ts`
 //! implements the same syntax for commands that do not go through the log.
 
 /// Returns the literal prefix that all matches share.

@@ -8,7 +8,7 @@
 //! ```
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This module uses no
 //! connections, RocksDB, clocks or randomness. `store/redis.rs` implements `KeyAccess`, and
-//! `ts/redis` handles client connections.
+//! `ts/server/redis` handles client connections.
 //!
 //! May import: `command`.
 
@@ -32,7 +32,7 @@ pub(crate) struct Entry {
     pub expires: Option<u64>,
 }
 
-/// The cause of a key's change, stored in `ChangeHeader.cause`. `ts/redis/keyspace-events.ts` maps
+/// The cause of a key's change, stored in `ChangeHeader.cause`. `ts/server/redis/keyspace-events.ts` maps
 /// it to an event name.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {

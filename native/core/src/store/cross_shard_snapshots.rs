@@ -1,5 +1,5 @@
 //! Holds the local parts of cross-shard snapshots: one read snapshot per group, under a common id.
-//! The caller (`ts/kv/cuts`) ensures that the parts show the same point in time, limits their
+//! The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same point in time, limits their
 //! number, and closes them.
 
 use std::collections::BTreeMap;

@@ -23,7 +23,7 @@ use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, Rec
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The largest accepted jump in revisions between records. It exceeds the jump that a restored
-/// cluster makes (ts/host/log/inbound.ts).
+/// cluster makes (ts/multiraft/log/inbound.ts).
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
 /// The inputs that execution reads but does not change.

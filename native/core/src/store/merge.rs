@@ -46,7 +46,7 @@ impl Store {
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
-            // system keys (placement) are dropped in the merge
+            // System keys (placement) are dropped in the merge.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };

@@ -258,7 +258,7 @@ impl KeyAccess for ExecutorKeys<'_, '_> {
         if key_range.system || !key_range.covers(prefix, &end) {
             let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
                 && !key_range.contains_client_key(prefix);
-            // the request is retried in that shard
+            // The request is retried in that shard.
             self.missing_key = is_in_other_shard.then(|| prefix.to_vec());
             return Err(CROSS_SHARD_LISTING);
         }

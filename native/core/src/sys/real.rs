@@ -197,7 +197,7 @@ fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        // the caller fills the file with zeros anyway
+        // The caller fills the file with zeros anyway.
         Some(libc::EOPNOTSUPP | libc::ENOSYS) => Ok(()),
         _ => Err(error),
     }

@@ -1,4 +1,4 @@
-//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. `ts/host/busy-poll.ts`
+//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. `ts/multiraft/busy-poll.ts`
 //! does the same for the event loop, and explains the rationale.
 
 use std::thread;

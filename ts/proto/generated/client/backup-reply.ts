@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * replica: who makes it. data: the next bytes of the snapshot file; empty: that was all of it.
+ * `node` is the node that creates the backup. `data` holds the next bytes of the file, and is empty at its end.
  */
 export class BackupReply {
   bb: flatbuffers.ByteBuffer|null = null;

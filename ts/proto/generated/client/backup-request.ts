@@ -5,9 +5,12 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One step of a backup. backup: a number that the client has drawn for it. replica: who makes it; 0 in the first request, which
- * whoever gets it takes. part: 0, 1, 2 and so on; the last one again when its answer was lost; 2^32 - 1: nothing more is wanted.
- * cut: between nodes, the cut of which one shard is wanted.
+ * Requests one chunk of a backup.
+ *
+ * backup: a random id that the client chose for this backup.
+ * node: the node that creates the backup. Zero in the first request, which selects the node that receives it.
+ * chunk_index: counts from 0. The last index may be repeated if its response was lost. 2^32 - 1 ends the backup.
+ * cross_shard_snapshot: used between nodes, to fetch one shard of the cross-shard snapshot with this id.
  */
 export class BackupRequest {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * json: how far each replica is, as documented in docs/protocol.md.
+ * `json` is the progress of each node. See docs/protocol.md.
  */
 export class CompactReply {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,8 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * Every replica makes a snapshot and cuts its log behind it. job: a number that the client has drawn; repeated until all are done.
+ * Makes every node take a snapshot and compact its log. `job` is a random id that the client chose. The client polls
+ * by repeating the request until all nodes have finished.
  */
 export class CompactRequest {
   bb: flatbuffers.ByteBuffer|null = null;

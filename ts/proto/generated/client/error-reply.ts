@@ -5,7 +5,11 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * code: the number of an error in docs/errors.md. outcome: 0 none, 1 not applied, 2 unknown. shard: whose keys a wide batch could not get.
+ * The response to a request that failed.
+ *
+ * code: the wire number of an error in docs/errors.md.
+ * outcome: 0 = not a write, 1 = not applied, 2 = unknown.
+ * shard: the shard whose keys a cross-shard batch could not lock.
  */
 export class ErrorReply {
   bb: flatbuffers.ByteBuffer|null = null;

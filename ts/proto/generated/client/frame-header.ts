@@ -5,8 +5,12 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * 16 bytes, before each body. request: chosen by the client, repeated in the answer. deadline_ms: how long the client
- * will wait, counted from receipt; 0 in answers. neighbour: 24 bits, the group that the client takes for the next shard; 0 = not said.
+ * The 16 bytes that precede every body.
+ *
+ * request: an id that the client chooses and the response repeats. Zero in unsolicited frames.
+ * deadline_ms: how long the client will wait, measured from receipt. Zero in responses.
+ * neighbor_low, neighbor_high: a 24-bit group id, the shard that follows `group` in the client's shard map. It lets a
+ * node detect a stale route. Zero if not given.
  */
 export class FrameHeader {
   bb: flatbuffers.ByteBuffer|null = null;

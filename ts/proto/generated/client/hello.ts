@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The first frame of a connection. cluster: the cluster id that the client expects, empty = any.
+ * The first frame of a connection. `cluster` is the cluster id that the client expects, or empty to accept any.
  */
 export class Hello {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,11 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * replica 0: no leader is known. endpoints: where clients reach the members of the cluster, as host:port,host:port.
+ * Notifies a client of the current leader.
+ *
+ * node: the leader's node id, or zero if no leader is known.
+ * endpoints: the client addresses of all nodes, as comma-separated host:port pairs.
+ * removed: the sender was removed from the cluster, so the client must connect to another node.
  */
 export class Leader {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * json: what is asked of the members of the cluster, and who they are then. docs/protocol.md.
+ * A body that consists of one JSON object. docs/protocol.md describes the object for each frame kind.
  */
 export class Members {
   bb: flatbuffers.ByteBuffer|null = null;

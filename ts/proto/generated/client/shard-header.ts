@@ -5,8 +5,8 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One shard, 8 bytes. It starts with the key that has the first `shared` bytes of the start before it, then the next `length` bytes of
- * `data`, and ends where the next shard starts.
+ * One shard, in 8 bytes. Start keys are prefix-compressed: a start key is the first `shared` bytes of the previous
+ * start key, followed by the next `length` bytes of `ShardMap.data`. A shard ends where the next one starts.
  */
 export class ShardHeader {
   bb: flatbuffers.ByteBuffer|null = null;

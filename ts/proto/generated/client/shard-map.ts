@@ -8,7 +8,8 @@ import { ShardHeader } from './shard-header.js';
 
 
 /**
- * Which group has which keys. number: grows with each change. shards: ascending by start; the first one starts with the empty key.
+ * Maps key ranges to groups. `version` increases with every change. `shards` is sorted by start key, and the first
+ * start key is empty.
  */
 export class ShardMap {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * json: a ReplicaStatus of every replica that this one knows of, as documented in docs/protocol.md.
+ * `json` is a ClusterStatus, with the status of every node that the sender knows. See docs/protocol.md.
  */
 export class StatusReply {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -4,6 +4,9 @@
 
 import * as flatbuffers from 'flatbuffers';
 
+/**
+ * The response to Hello: the negotiated protocol version, the node's identity and its limits.
+ */
 export class Welcome {
   bb: flatbuffers.ByteBuffer|null = null;
   bb_pos = 0;

@@ -5,12 +5,16 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * 24 bytes, followed by the key and the value, without padding.
+ * One change, in 24 bytes. Its key and value follow without padding.
  *
- * kind: 1 put, 2 delete, 3 split (the keys from `key` on go on at position 0 of the group `revision`), 4 touch (no value),
- *       5 turn (the request for a lock that `key` names is the next), 6 message (`key` is that of its command, the value
- *       | length u32 | channel | message |).
- * cause: 0 a write, 1 the key's time was over; others are of Redis commands. position: its own; 0 for a key that is told as it is.
+ * ```text
+ * kind: 1 put, 2 delete, 4 touch (no value).
+ *       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
+ *       5 lock available: the lock request that `key` identifies is now first in the queue.
+ *       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
+ * cause: 0 a write, 1 expiry. Other values identify Redis commands.
+ * position: the change's position in the change log, or 0 for a current value from the initial scan.
+ * ```
  */
 export class ChangeHeader {
   bb: flatbuffers.ByteBuffer|null = null;

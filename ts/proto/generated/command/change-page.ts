@@ -5,8 +5,9 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * position, unsent: for the next request. last: where the history ends at this replica. changes: ChangeHeader, key, value, and so
- * on; a split is the last one.
+ * position, next_unsent_key: the values to pass in the next request.
+ * last: the end of the change log on the responding replica.
+ * changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
  */
 export class ChangePage {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,10 +5,14 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The changes of a group from `position` on, of keys from `first` on that are less than `end` (empty = no bound).
- * kinds: bit n = changes of kind n are wanted; splits always are. page_bytes: a page ends with the command that passes them.
- * unsent: keys from this one on are to be told as they are, when all changes to those before it have been; empty = none.
- * waits: answer when there is something, or when most of the deadline has passed. cluster: whose position it is; empty = any.
+ * Requests a group's change log from `position`, for the keys in [first, end). An empty bound means unbounded.
+ *
+ * next_unsent_key: where the initial scan of current values continues. The scan proceeds once all changes to lower
+ * keys have been sent. Empty if no scan is in progress.
+ * kinds: bit n selects changes of kind n. Splits are always returned.
+ * page_bytes: the page ends after the command that exceeds this size.
+ * long_poll: delay the response until there is a change, or until shortly before the deadline.
+ * cluster: the id of the cluster to which `position` belongs, or empty to accept any.
  */
 export class ChangeRequest {
   bb: flatbuffers.ByteBuffer|null = null;

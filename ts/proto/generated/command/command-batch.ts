@@ -8,17 +8,22 @@ import { CommandHeader } from './command-header.js';
 
 
 /**
- * The commands that one client sent in one turn: the unit of replication, of exactly-once and of replies.
+ * The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
+ * at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
  *
- * session 0: no session, no duplicate detection (sequence and acknowledged are 0). Else the batch is applied only if
- * sequence is one more than the session's last; a known sequence is answered from the session table; results up to and
- * including `acknowledged` may be forgotten: acknowledged < sequence <= acknowledged + LIMITS.sessionWindow. A register
- * command stands alone in a batch with session 0; the session's id is its revision. All three are below 2^53.
+ * session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
+ * that has session 0 and a single register command. That command's revision is the session id.
  *
- * secret: chosen at random by whoever registers the session, and repeated in each of its batches; others have none of their
- * batches applied there. Not 0 with a session or a register command, else 0.
- * system: the commands are about the cluster's own rows, which some group has instead of clients' keys.
- * At least one command; nothing but these fields: at most 128 bytes besides the headers and the data.
+ * sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
+ * results.
+ *
+ * acknowledged: the results up to and including this sequence may be discarded. It must hold that acknowledged <
+ * sequence <= acknowledged + LIMITS.sessionWindow. All three numbers are below 2^53.
+ *
+ * secret: a random value that the client chooses at registration and repeats in every batch, so that other clients
+ * cannot use the session. It is nonzero exactly if the batch has a session or a register command.
+ *
+ * system: the commands address system keys instead of client keys.
  */
 export class CommandBatch {
   bb: flatbuffers.ByteBuffer|null = null;

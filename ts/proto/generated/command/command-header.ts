@@ -5,35 +5,51 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One command, or one part of a transaction. 24 bytes.
+ * One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
  *
- * kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire, 10 keep,
- *       11 lock, 12 renew, 13 unlock, 14 redis, 15 users;
- *       parts of a transaction, right behind its header, conditions first: 16 revisionIs, 17 valueIs, 18 exists,
- *       19 absent, then operations of the kinds 1 to 4.
- * flags: bit 0 = return the previous entry (put, delete; not within a transaction). bit 1 = from the end (deleteRange
- *        with a limit). bit 2 = reply in RESP3, bit 3 = do nothing if a watched key has changed, bit 4 = fenced (redis).
- *        bit 5 = wide: its keys may be of any group (kinds 1 to 4, 6, 8, 14; all commands of a batch or none).
- * parts: how many part headers follow, of transact (at least 1) and redis; 0 elsewhere.
- * number: increment: the summand, within +-(2^53 - 1). revisionIs: the revision, 0 = no entry. deleteRange: the most keys
- *         to delete, -1 = all of at most LIMITS.deleteRangeKeysMax. put, touch, lock, renew: the time to live in ms, 0 = for
- *         ever (not of locks). Else 0.
- * Lengths that a kind has no use for are 0: the key of transact and register; the value of delete, transact, register,
- * touch, expire, keep, revisionIs, exists and absent.
- * increment: value = nothing, or a time to live in ms for a key that has none, u64.
- * journal (kind 32): increments the key by 1, with that result, and puts the value under the key followed by its new number, u64
- *          big-endian. Status 3 if a shard begins among such keys.
- * expire: deletes the key if its time is over. Without a key it does nothing, and its record tells the time.
- * keep: the group of this key keeps a history of its changes for the next minutes.
- * lock, renew, unlock: value = 16 bytes that name the request; in lock the holder's value follows.
- * deleteRange: key = first key (inclusive, empty = the first of all), value = end (exclusive, empty = none).
- * redis: key = one of its keys, number = Unix time in ms, value = a list of commands, each a list of words; a list is
- *        | length u32 | item | for each item. Parts: 20 uses (a further key that the group must have), 21 unchanged (value = what
- *        WATCH has told of the key). Fenced: two lists of at most 64 prefixes come before the commands, of the keys that may be
- *        read, and written.
- * users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
- *        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
- * 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Transaction locks".
+ * ```text
+ * kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
+ *       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal.
+ *       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent), then
+ *       operations of kinds 1 to 4.
+ *       Sub-commands of redis: 20 uses, 21 unchanged.
+ *       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
+ *       its own batch. See docs/log-format.md.
+ * flags: bit 0: return the previous entry (put and delete, outside transactions).
+ *        bit 1: delete from the end of the range (deleteRange with a limit).
+ *        bit 2: reply in RESP3 (redis).
+ *        bit 3: do nothing if a watched key has changed (redis).
+ *        bit 4: the value starts with an ACL scope (redis).
+ *        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
+ *               on none.
+ * parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
+ * number: increment: the amount to add, within +-(2^53 - 1).
+ *         revisionIs: the expected revision, or 0 to expect no entry.
+ *         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
+ *         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
+ *         redis, users: see below. Otherwise 0.
+ * ```
+ *
+ * Unused lengths must be 0. Transact and register have no key. Delete, transact, register, touch, expire,
+ * retainChanges, revisionIs, exists and absent have no value.
+ *
+ * ```text
+ * increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
+ * journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
+ *                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
+ * expire:        deletes the key if it has expired. Without a key, it only advances log time.
+ * retainChanges: makes the key's shard record its change log for the next few minutes.
+ * lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
+ * deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
+ * redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
+ *                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
+ *                lists of at most 64 prefixes each, for readable and for writable keys.
+ * uses:          names another key that must be in the shard.
+ * unchanged:     the value is the version of the key that WATCH returned.
+ * users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
+ *                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
+ *                A system scan that starts at `users` reads only that key.
+ * ```
  */
 export class CommandHeader {
   bb: flatbuffers.ByteBuffer|null = null;

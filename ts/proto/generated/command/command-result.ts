@@ -5,25 +5,38 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The outcome of one command, or of one failed condition of a transaction. 24 bytes.
+ * The result of one command, or one failed condition of a transaction, in 24 bytes.
  *
- * status: 0 ok, 1 condition failed, 2 not a number (increment), 3 over a limit (append, increment, deleteRange), 4 not done:
- *         what came with it in the same log record had found so much already; the same command may succeed when it comes
- *         again. Only a command of status 0 has changed anything. 2 to 4 are also those of a transaction with such an
- *         operation.
- * flags: bit 0 = an entry is present (its revision and `value_length` bytes of data). bit 1 = a failed condition,
- *        which belongs to the transact result before it. bit 2 = the present entry's value is left out, because the
- *        reply would be too large: `value_length` is its length, and data holds nothing of it.
- * count: transact that failed: how many failed conditions follow. A failed condition: its position among the
- *        conditions.
- * revision: of the entry that is present; else 0.
- * number: append: the new length. increment: the new value. deleteRange: the number of keys deleted. transact of
- *         status 2 or 3: the position of the failing operation among the operations. touch, unlock: 1 done,
- *         0 no such key or holder. lock, renew: the token, 0 = not held.
- * keep, and a lock that has to wait, have an entry that tells where the history ends: its revision is the position, its value
- * | group u32 | cluster, 16 bytes | the key behind the group's last … |.
- * redis has an entry: revision 0 (1 if a watched key has changed) with a list of replies in RESP, 2 (undone) with the reason,
- * or 3 (undone) with a key that is elsewhere, and has to be named as a part.
+ * ```text
+ * status: 0 ok. Only this status means that the command changed anything.
+ *         1 a condition failed.
+ *         2 the stored value is not a number (increment).
+ *         3 a limit was exceeded (append, increment, deleteRange).
+ *         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
+ *         A transaction has status 2, 3 or 4 if one of its operations has.
+ * flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
+ *        bit 1: this is a failed condition of the preceding transact result.
+ *        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
+ * count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
+ *        the conditions.
+ * revision: the entry's revision, or 0 if no entry is present.
+ * number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
+ *         transact with status 2 or 3: the index of the failed operation.
+ *         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
+ *         lock, renew: the fencing token, or 0 if the lock is not held.
+ * ```
+ *
+ * RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
+ * the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
+ *
+ * Redis returns an entry whose revision is a result code:
+ *
+ * ```text
+ * 0  the value is a list of RESP replies.
+ * 1  the same, but a watched key has changed.
+ * 2  rolled back. The value is the reason.
+ * 3  rolled back. The value is a key of another shard, which the retry must name in a sub-command.
+ * ```
  */
 export class CommandResult {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -8,10 +8,13 @@ import { Member } from './member.js';
 
 
 /**
- * The members of a group: payload of a conf record. next_id: nobody has had this id yet, nor any above; 0: no member was ever changed.
- * voters: so many are to vote, if there are as many. level: the feature level in force; level_since: the first version of eraft that
- * understands it. Versions that do not must still be able to read these two, or they cannot say why they refuse. parent: the group
- * that this one was a part of, in the membership that it began with; else 0.
+ * A group's configuration, which is the payload of a configuration entry.
+ *
+ * next_id: the lowest id that has never been assigned, or 0 if membership has never changed.
+ * voters: the target number of voters.
+ * level, level_since: the active feature level, and the first eraft version that supports it. Older versions must
+ * still be able to read these two fields, so that they can explain why they refuse to start.
+ * parent: in the initial configuration of a split child, the parent group. Otherwise 0.
  */
 export class ConfState {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,10 +5,14 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * 16 bytes.
+ * One entry of a ReadResult or ScanPage, in 16 bytes.
  *
- * key_length_and_flags: bits 0 to 29: key length (scans; 0 in point reads). Bit 31: present. Bit 30 (point reads): the
- * value is left out, because the reply would be too large: `value_length` is its length, and data holds nothing of it.
+ * ```text
+ * key_length_and_flags: bits 0 to 29: the key length in scans, and 0 in point reads.
+ *                       bit 30: the value is omitted because the reply would be too large (point reads only).
+ *                               `value_length` is still its length.
+ *                       bit 31: the entry is present.
+ * ```
  */
 export class EntryHeader {
   bb: flatbuffers.ByteBuffer|null = null;

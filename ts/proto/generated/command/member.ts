@@ -5,9 +5,12 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * Somebody who belongs to a group. id: of the replica; the lower 32 bits are its node. uid: of its data folder; 0: nobody has vouched for one yet. role, a sum: 1 votes, 2 voted in the
- * configuration before, while the group passes from one to the other, 4 learner. address: where other replicas reach it; empty: where
- * their options say.
+ * One member of a group.
+ *
+ * id: the replica id. Its lower 32 bits are the node id.
+ * uid: the id of the node's data directory, or 0 if none has been recorded yet.
+ * role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
+ * address: the node's peer address. If it is empty, each peer uses the address from its own options.
  */
 export class Member {
   bb: flatbuffers.ByteBuffer|null = null;

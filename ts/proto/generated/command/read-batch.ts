@@ -5,9 +5,13 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * Point reads of one client and turn, answered over one snapshot. data: the keys, without gaps.
- * consistency: 0 linearizable, 1 stale, 2 of the cut whose id is min_revision.
- * flags: bit 0 = no values (existence and revision only), bit 1 = absent entries have a mark as their revision. system: as in CommandBatch.
+ * The point reads that one client made in one turn. They are served from one consistent state.
+ *
+ * consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
+ * flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
+ * stale read while a cross-shard transaction has locked one of its keys.
+ * data: the keys, concatenated.
+ * system: as in CommandBatch.
  */
 export class ReadBatch {
   bb: flatbuffers.ByteBuffer|null = null;

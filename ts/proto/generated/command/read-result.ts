@@ -8,7 +8,8 @@ import { EntryHeader } from './entry-header.js';
 
 
 /**
- * revision: every command up to it is contained. data: for each present entry its key (scans), then its value.
+ * The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
+ * then its value.
  */
 export class ReadResult {
   bb: flatbuffers.ByteBuffer|null = null;

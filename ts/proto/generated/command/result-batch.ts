@@ -8,16 +8,24 @@ import { CommandResult } from './command-result.js';
 
 
 /**
- * The answer to one CommandBatch.
+ * The response to one CommandBatch.
  *
- * status: 0 applied (now or by an earlier copy), 1 session unknown or expired, 2 sequence gap (nothing applied; send
- * the missing ones first), 3 a duplicate whose results are forgotten: acknowledged, or larger than
- * LIMITS.sessionResultBytesMax, 4 the session belongs to somebody else: the secret is not that of its registration (nothing applied),
- * 5 not here: another group has some of the keys (nothing applied, and the session's next sequence is still the same),
- * 6 held up: some of the keys are lent to another group (the same; send it again). Their commands have status 4.
- * Command i of the batch has the revision first_revision + i; 0 with status 1, 2, 4 to 6 and acknowledged duplicates. `results`
- * is empty when every command is a put or delete without `previous`, or a register, and with status 1 to 5.
- * last_sequence: the session's last applied sequence after this batch; 0 without a session, and with status 1 and 4.
+ * ```text
+ * status: 0 applied, now or by an earlier copy of the batch.
+ *         1 the session is unknown or has expired.
+ *         2 sequence gap. Nothing was applied; send the missing batches first.
+ *         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
+ *           LIMITS.sessionResultBytesMax.
+ *         4 the secret does not match the session. Nothing was applied.
+ *         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
+ *         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
+ *           The blocked commands have command status 4.
+ * first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 6, and for
+ *                 acknowledged duplicates.
+ * last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
+ *                1 and 4.
+ * results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`.
+ * ```
  */
 export class ResultBatch {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -8,8 +8,8 @@ import { EntryHeader } from './entry-header.js';
 
 
 /**
- * more: there are keys in the range beyond this page; go on after (before, in reverse) the last key.
- * snapshot: the pinned view's id while there is more; else 0.
+ * more: the range has further keys. Continue after the last key, or before it in a reverse scan.
+ * snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
  */
 export class ScanPage {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,11 +5,19 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One page of an ordered scan. first inclusive (empty = from the start), end exclusive (empty = to the end).
- * snapshot: 0 = the present, 1 = open a pinned view and use it, else the id of a pinned view. A view is released with
- * the last page, on request (CloseView), or when it was not used for a while. limit and page_bytes bound this page: limit
- * is at least 1, page_bytes counts the whole ScanPage, and the first entry always fits.
- * first and end may be one byte longer than a key: the successor of the longest key. system: as in CommandBatch.
+ * Requests one page of an ordered scan.
+ *
+ * first, end: the inclusive start and the exclusive end. Empty means unbounded. Each may be one byte longer than the
+ * key limit, so that it can express the successor of the longest key.
+ *
+ * limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
+ * first entry is always returned.
+ *
+ * snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
+ * snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
+ * long.
+ *
+ * system: as in CommandBatch.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,8 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * `request`: drawn at the start of the process, then counted up, so that no two processes use the same.
+ * The head of a forwarded request or its reply. `request` counts up from a random start, so that different processes
+ * do not use the same id.
  */
 export class Forward {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * The first frame in each direction, unless it is a refusal.
+ * The first frame in each direction, unless a Refusal is sent instead.
  */
 export class Hello {
   bb: flatbuffers.ByteBuffer|null = null;

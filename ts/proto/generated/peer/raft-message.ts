@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One Raft message. 112 bytes. Which fields a type uses: docs/protocol.md.
+ * One Raft message, in 112 bytes. docs/protocol.md lists the fields that each type uses.
  */
 export class RaftMessage {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * Why the sender does not talk to the receiver. The connection ends behind it.
+ * The reason why the sender rejects the receiver. The connection is closed after this frame.
  */
 export class Refusal {
   bb: flatbuffers.ByteBuffer|null = null;

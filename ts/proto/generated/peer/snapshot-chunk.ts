@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One chunk on its way; its bytes are the tail.
+ * The head of one snapshot chunk. The chunk's bytes are the frame's tail.
  */
 export class SnapshotChunk {
   bb: flatbuffers.ByteBuffer|null = null;

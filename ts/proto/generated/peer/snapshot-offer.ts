@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * A leader's host has a snapshot for a follower that its log does not help.
+ * Offers a snapshot to a follower that needs entries which the leader has compacted.
  */
 export class SnapshotOffer {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * What the follower's host has of it: the answer to an offer, and to chunks.
+ * The follower's response to an offer or a chunk.
  */
 export class SnapshotWant {
   bb: flatbuffers.ByteBuffer|null = null;

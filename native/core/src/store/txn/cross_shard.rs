@@ -18,7 +18,7 @@ use crate::store::{KeyRange, StoreError};
 /// even of one byte, counts as a write of the whole value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
-/// The most bytes that a coordinator imports for one attempt (ts/kv/loans/lock-attempt.ts). A command
+/// The most bytes that a coordinator imports for one attempt (ts/kv/txn/lock-attempt.ts). A command
 /// that needs more fails with `OVER_LIMIT`, because a retry could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 

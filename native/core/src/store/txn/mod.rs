@@ -7,7 +7,7 @@
 //! ```
 //! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches,
 //! `lock_table` holds a group's locks, and `payload` encodes read sets and write sets.
-//! `ts/kv/loans` proposes each step to the right group.
+//! `ts/kv/txn` proposes each step to the right group.
 //!
 //! SAFETY: only one group controls a key at a time.
 //! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
@@ -17,8 +17,8 @@
 //!          after that. A cross-shard batch therefore takes effect at its record, like any other
 //!          batch.
 //! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
-//!          forgotten only after all its keys are resolved (ts/kv/loans/lock-attempt.ts,
-//!          ts/kv/loans/resolve.ts).
+//!          forgotten only after all its keys are resolved (ts/kv/txn/lock-attempt.ts,
+//!          ts/kv/txn/resolve.ts).
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
 mod coordinator;

@@ -1,0 +1,175 @@
+// Tests users and tokens across restarts, joins, restores and recovery.
+import assert from 'node:assert/strict';
+import { writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Client } from '../../ts/client.js';
+import { Store } from '../../ts/index.js';
+import { encodeHello } from '../../ts/proto/connection-frames.js';
+import { FRAME } from '../../ts/proto/frame.js';
+import { encodeJson } from '../../ts/proto/json-frames.js';
+import { hashToken } from '../../ts/proto/users.js';
+import {
+  authNodeTest,
+  bearerHeader,
+  createUserWithToken,
+  ROOT_TOKEN,
+  SMALL_STORE_OPTIONS,
+} from '../support/access-control.js';
+import { eraft } from '../support/cli.js';
+import { goldenFile } from '../support/golden.js';
+import { TestWebSocket } from '../support/http.js';
+import { assertMentions } from '../support/messages.js';
+import { freePort } from '../support/ports.js';
+import { storeTest } from '../support/stores.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const ANY_PORT = { listen: '127.0.0.1:0' };
+const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+
+/** Returns the HTTP status of /v1/whoami. Retries on 503, until the node has loaded its users. */
+async function whoamiStatus(address: string | undefined, token?: string): Promise<number> {
+  for (;;) {
+    const { status } = await fetch(`http://${address}/v1/whoami`, { method: 'HEAD', headers: bearerHeader(token) });
+    if (status !== 503) return status;
+  }
+}
+
+storeTest(
+  'access control can be enabled by a rolling restart under load, and is enforced without a quorum',
+  async (open, dir) => {
+    const peers = { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
+    const endpoints = [await freeAddress(), await freeAddress(), await freeAddress()];
+    const start = async (i: number, auth: boolean): Promise<Store> => {
+      const store = await open({ ...SMALL_STORE_OPTIONS, dir: join(dir, `${i}`), id: i + 1, peers, auth });
+      await store.serve({ listen: endpoints[i] ?? '' });
+      return store;
+    };
+    const stores = await Promise.all([start(0, false), start(1, false), start(2, false)]);
+    const token = await createUserWithToken(stores[0], 'app', { write: ['n'] });
+    await using client = await Client.connect(endpoints, { token, timeoutMs: 30_000 });
+    let isWriting = true;
+    const writer = (async () => {
+      for (let count = 1; isWriting; count++) assert.equal((await client.increment('n')).value, count);
+    })();
+    for (const i of [0, 1, 2] as const) {
+      assert.equal(await whoamiStatus(endpoints[i]), 200);
+      await stores[i].close();
+      stores[i] = await start(i, true);
+      assert.equal(await whoamiStatus(endpoints[i]), 401);
+      await stores[i].get('n');
+      assert.equal((await stores[i].status()).nodes[i]?.auth, true);
+    }
+    isWriting = false;
+    await writer;
+
+    await Promise.all(stores.flatMap(({ users, id }) => ['a', 'b', 'c'].map((name) => users.add(name + id, {}))));
+    assert.equal((await stores[0].users.list()).length, 10, 'concurrent user changes must not overwrite each other');
+    const temporary = await stores[0].users.issue('app');
+    for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 200);
+    await stores[1].users.revoke('app', temporary.id);
+    for (const address of endpoints) while ((await whoamiStatus(address, temporary.token)) !== 401);
+
+    const { revision } = await stores[0].put('n', 'last');
+    await stores[0].get('n', { consistency: 'stale', minRevision: revision });
+    await Promise.all(stores.map((store) => store.close()));
+    await start(0, true);
+    assert.deepEqual(
+      [await whoamiStatus(endpoints[0], token), await whoamiStatus(endpoints[0], temporary.token)],
+      [200, 401],
+    );
+    assert.equal(await client.as('utf8', 'utf8').get('n', { consistency: 'stale' }), 'last');
+  },
+);
+
+authNodeTest('a replayed issue request does not restore a revoked token', async ({ store, port, address }) => {
+  await store.users.add('ada', {});
+  const socket = await TestWebSocket.open(port, '/v1/ws', bearerHeader(ROOT_TOKEN));
+  socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
+  await socket.next();
+  const hash = hashToken('token');
+  const issue = async (): Promise<number> => {
+    socket.send(encodeJson({ what: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
+    while ((await socket.next())[0] !== FRAME.usersReply);
+    return await whoamiStatus(address, 'token');
+  };
+  assert.equal(await issue(), 200);
+  await store.users.revoke('ada', hash.slice(0, 12));
+  assert.equal(await issue(), 401);
+});
+
+for (const isSplit of [false, true]) {
+  storeTest(
+    `users survive a snapshot, a join, a restore and a recovery: ${isSplit ? 'several shards' : 'one shard'}`,
+    async (open, dir) => {
+      const optionsFor = (name: string) => ({ ...SMALL_STORE_OPTIONS, dir: join(dir, name), auth: true });
+      const first = await open({ ...optionsFor('first'), listen: await freeAddress() });
+      const [admin, removed] = [
+        await createUserWithToken(first, 'admin', { admin: true }),
+        await createUserWithToken(first, 'gone', {}),
+      ];
+      for (const key of ['a', 'z']) await first.put(key, 'x');
+      if (isSplit) await first.cluster.split('m');
+      await first.users.remove('gone');
+      const check = async (store: Store): Promise<string> => {
+        const { address } = await store.serve(ANY_PORT);
+        const keys: string[] = [];
+        for await (const { key } of store.as('utf8', 'utf8').scan()) keys.push(key);
+        assert.deepEqual(keys, ['a', 'z']);
+        assert.deepEqual(
+          await Promise.all([admin, removed, undefined].map((token) => whoamiStatus(address, token))),
+          [200, 401, 401],
+        );
+        return address;
+      };
+      await writeFile(join(dir, 'backup'), first.backup());
+      const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
+      assertMentions(stdout, 2); // The key count, which excludes the system key that stores the users.
+      const restored = await open({ ...optionsFor('restored'), listen: await freeAddress() });
+      const address = await check(restored);
+      if (isSplit) await restored.cluster.split('k');
+
+      // The log of a restored store does not contain the users. The joining node receives them in a snapshot, and can
+      // load them without a leader.
+      const joinerOptions = { ...optionsFor('joiner'), listen: await freeAddress() };
+      const joiningNode = await open({ ...joinerOptions, join: address, joinToken: admin });
+      await check(joiningNode);
+      await joiningNode.ready();
+      await Promise.all([joiningNode.close(), restored.close(), first.close()]);
+      assert.equal(await whoamiStatus((await (await open(joinerOptions)).serve(ANY_PORT)).address, admin), 200);
+      await Store.recover({ dir: join(dir, 'first'), confirm: () => true, force: true });
+      await check(await open(optionsFor('first')));
+    },
+  );
+}
+
+storeTest(
+  'a restarted node with an outdated user list serves only stale reads until a leader updates it',
+  async (open, dir) => {
+    const peers = { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
+    const start = (id: number) => open({ ...SMALL_STORE_OPTIONS, dir: join(dir, `${id}`), id, peers, auth: true });
+    const [node1, node2, node3] = await Promise.all([start(1), start(2), start(3)]);
+    const token = await createUserWithToken(node1, 'eve', { admin: true });
+    await node3.get('k', { consistency: 'stale', minRevision: (await node1.put('k', 'v')).revision });
+    await node3.close();
+    await node1.users.remove('eve');
+    await Promise.all([node1.close(), node2.close()]);
+    const { address } = await (await start(3)).serve(ANY_PORT);
+    assert.equal(await whoamiStatus(address, token), 200);
+    const request = async (method: string, query: string): Promise<string> =>
+      (await fetch(`http://${address}/v1/kv/k?${query}`, { method, headers: bearerHeader(token) })).text();
+    for (const method of ['GET', 'PUT']) {
+      const { code, message } = JSON.parse(await request(method, 'timeout=100'));
+      assert.equal(code, 'ERAFT_UNAVAILABLE');
+      assertGolden('users not confirmed by a leader', message);
+    }
+    assert.equal(await request('GET', 'consistency=stale'), 'v');
+    await start(1);
+    while ((await whoamiStatus(address, token)) !== 401);
+  },
+);
+
+authNodeTest('a user change that is queued after the removal of its author is not applied', async (node) => {
+  const { users } = await node.client(await createUserWithToken(node.store, 'eve', { admin: true }));
+  await Promise.allSettled([users.remove('eve'), users.add('back', { admin: true })]);
+  assert.deepEqual(await node.store.users.list(), []);
+});

@@ -1,0 +1,125 @@
+// Tests per-user quotas, and the limits on unauthenticated clients.
+import assert from 'node:assert/strict';
+import type { Socket } from 'node:net';
+import { test } from 'node:test';
+import { systemClock } from '../../ts/base/clock.js';
+import { Quota } from '../../ts/kv/auth/quota.js';
+import { authNodeTest, bearerHeader, createUserWithToken, HOUR_MS, ROOT_TOKEN } from '../support/access-control.js';
+import { connectRaw, TestWebSocket } from '../support/http.js';
+import { sendInlineCommands } from '../support/redis.js';
+
+const waitForClose = (socket: Socket): Promise<unknown> => new Promise((done) => socket.resume().once('close', done));
+
+test('a quota refills at its rate, and accumulates at most one second of it while idle', () => {
+  let now = 0;
+  const quota = new Quota('ada', { requestsPerSecond: 10 }, { ...systemClock({ keepAlive: false }), now: () => now });
+  const admittedAfter = (ms: number): number => {
+    now += ms;
+    let admitted = 0;
+    for (; quota.checkRates() === undefined; admitted++) quota.charge(1, 0);
+    return admitted;
+  };
+  assert.deepEqual([0, 0, 500, HOUR_MS].map(admittedAfter), [10, 0, 5, 10]);
+});
+
+authNodeTest(
+  "a user's request and byte quotas are shared by all protocols, and do not affect other users",
+  async (node) => {
+    await node.store.put('large', 'x'.repeat(1_000_000));
+    const keys = Array.from({ length: 1_000 }, String);
+    const cases = [
+      [{ requestsPerSecond: 2 }, async (token: string) => (await node.client(token)).getMany(keys)],
+      [{ bytesPerSecond: 1_000 }, async (token: string) => (await node.client(token)).get('large')],
+      [{ bytesPerSecond: 1_000 }, (token: string) => node.httpRequest(token, 'GET /v1/scan')],
+      [{ bytesPerSecond: 1_000 }, (token: string) => sendInlineCommands(node.redisPort, `auth ${token}`, 'get large')],
+    ] as const;
+    for (const [i, [limits, exhaustQuota]] of cases.entries()) {
+      const token = await createUserWithToken(node.store, `user${i}`, { read: [''], limits });
+      await exhaustQuota(token); // Uses up several minutes of quota.
+      assert.equal((await node.httpRequest(token, 'GET /v1/kv/a')).status, 429);
+      assert.match(
+        await sendInlineCommands(node.redisPort, `auth ${token}`, 'watch a', 'multi', 'exec'),
+        /-TRYAGAIN .*PerSecond.* \+OK \*-1$/,
+      );
+    }
+  },
+);
+
+authNodeTest(
+  "a user's connection and watch limits are shared by all protocols, and closing frees a slot",
+  async (node) => {
+    const singleConnectionToken = await createUserWithToken(node.store, 'single', {
+      read: [''],
+      limits: { connections: 1 },
+    });
+    const client = await node.client(singleConnectionToken);
+    assert.equal((await node.httpRequest(singleConnectionToken, 'GET /v1/whoami')).status, 429);
+    assert.equal(
+      await TestWebSocket.rejectedUpgradeStatus(node.port, '/v1/ws', bearerHeader(singleConnectionToken)),
+      503,
+    );
+    assert.match(await sendInlineCommands(node.redisPort, `auth ${singleConnectionToken}`), /^-TRYAGAIN/);
+    await client.close();
+    while ((await node.httpRequest(singleConnectionToken, 'GET /v1/whoami')).status !== 200);
+    assert.equal(
+      await sendInlineCommands(node.redisPort, `auth ${singleConnectionToken}`, `auth ${singleConnectionToken}`),
+      '+OK +OK',
+    );
+
+    const watcherToken = await createUserWithToken(node.store, 'watcher', { read: [''], limits: { watches: 1 } });
+    const redis = node.redis(watcherToken);
+    await assert.rejects(redis.subscribe('a', 'b'), /\bwatches\b.*\b1\b|\b1\b.*\bwatches\b/);
+    await redis.subscribe('a');
+    assert.equal((await node.httpRequest(watcherToken, 'GET /v1/watch')).status, 429);
+    await redis.unsubscribe('a');
+    const kv = await node.client(watcherToken);
+    const change = kv.watch({ key: 'a' })[Symbol.asyncIterator]().next();
+    while (await redis.subscribe('a').catch(() => false)) await redis.unsubscribe('a');
+    await Promise.all([node.store.put('a', 'x'), change]);
+    await redis.subscribe('a');
+  },
+);
+
+authNodeTest(
+  'Redis: an unauthenticated client is disconnected when a newer one needs its slot, or if it sends too much',
+  async (node) => {
+    const authenticated = node.redis(ROOT_TOKEN);
+    await authenticated.ping();
+    const first = waitForClose(await connectRaw(node.redisPort));
+    const second = await connectRaw(node.redisPort);
+    await first;
+    second.write(`*2\r\n$4\r\nauth\r\n$1000000\r\n${'x'.repeat(200_000)}`);
+    await waitForClose(second);
+    assert.equal(await authenticated.set('a', 'x'.repeat(1_000_000)), 'OK');
+  },
+  { limits: { redisConnectionsMax: 10, handshakeMs: HOUR_MS } },
+);
+
+authNodeTest(
+  'Redis: an idle unauthenticated client times out',
+  async (node) => void (await waitForClose(await connectRaw(node.redisPort))),
+  {
+    limits: { handshakeMs: 1 },
+  },
+);
+
+authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
+  const token = await createUserWithToken(node.store, 'eve', { read: [''] });
+  const blockingRequest = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
+  const requests = Array.from({ length: 257 }, () => node.httpRequest(token, blockingRequest));
+  assert.equal((await Promise.any(requests)).status, 429);
+  assert.equal((await node.httpRequest(ROOT_TOKEN, 'PUT /v1/kv/b')).status, 200);
+  assert.equal((await node.httpRequest(ROOT_TOKEN, 'POST /v1/users?op=remove&name=eve')).status, 200);
+});
+
+authNodeTest(
+  'a WebSocket counts towards the connection limit before its hello, and an empty transaction writes nothing',
+  async (node) => {
+    const token = await createUserWithToken(node.store, 'eve', { limits: { connections: 1 } });
+    await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
+    assert.equal((await node.httpRequest(token, 'GET /v1/whoami')).status, 429);
+    const { revision } = await node.store.put('a', '');
+    await sendInlineCommands(node.redisPort, `auth ${ROOT_TOKEN}`, 'multi', 'exec');
+    assert.equal((await node.store.put('a', '')).revision, revision + 1);
+  },
+);

@@ -1,0 +1,78 @@
+// The checks that all examples in deploy/ share: three machines run the example's command lines, and the cluster must
+// work.
+import assert from 'node:assert/strict';
+import { ROOT } from '../../support/sources.js';
+import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
+
+export interface DeployedNode {
+  readonly machine: Machine;
+  /** The host name that clients connect to. */
+  readonly name: string;
+  readonly command: string;
+  /** Commands that succeed while the node is healthy. */
+  readonly probes: readonly string[];
+}
+
+export const ROOT_AUTH_FLAGS = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
+
+export function shellQuote(words: readonly string[]): string {
+  return words.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
+}
+
+/**
+ * Starts the machine 10.0.0.`number` with an empty /run, in a working directory that contains deploy/.
+ *
+ * @param hostsEntries - Lines for /etc/hosts.
+ */
+export async function addDeployMachine(
+  sandbox: Sandbox,
+  workDir: string,
+  number: number,
+  hostsEntries: readonly string[] = [],
+): Promise<Machine> {
+  const machine = await sandbox.addMachine(number);
+  await machine.run(
+    `mkdir -p ${workDir} && cd ${workDir} && ln -sfn '${ROOT}/deploy' deploy && mount -t tmpfs tmpfs /run`,
+  );
+  await machine.run(
+    `printf '%s\\n' ${shellQuote(['127.0.0.1 localhost', ...hostsEntries])} > /etc/hosts.new && mv /etc/hosts{.new,}`,
+  );
+  return machine;
+}
+
+export function startNode({ machine, command }: DeployedNode): Promise<BackgroundProcess> {
+  return machine.start(`cd / && exec setpriv --no-new-privs --bounding-set=-all ${command}`);
+}
+
+export async function waitUntilHealthy({ machine, probes }: DeployedNode): Promise<void> {
+  for (const command of probes) await machine.retryUntil(command);
+}
+
+/**
+ * Starts the cluster, checks that it requires TLS and a token, and restarts its first node. Leaves the key `greeting`
+ * in the store.
+ */
+export async function testDeployedCluster(
+  operator: Machine,
+  deployed: readonly DeployedNode[],
+): Promise<BackgroundProcess[]> {
+  const [first] = deployed;
+  assert.ok(first && deployed.length === 3);
+  const nodes = await Promise.all(deployed.map(startNode));
+  await Promise.all(deployed.map(waitUntilHealthy));
+  await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${ROOT_AUTH_FLAGS}`);
+  const curl = 'curl --cacert eraft-certs/ca.crt';
+  const token = '--oauth2-bearer $(cat eraft-certs/root.token)';
+  for (const { name } of deployed) {
+    await operator.run(`! ${curl} https://${name}:2460/v1/kv/greeting`, /401/);
+    await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
+  }
+  await nodes[0]?.stop();
+  await nodes[0]?.waitForOutput(/"event":"stopped"/);
+  for (const command of first.probes) await first.machine.run(`! ${command}`);
+  nodes[0] = await startNode(first);
+  await nodes[0].waitForOutput(/"event":"serving".*"isNew":false/);
+  await waitUntilHealthy(first);
+  await operator.retryUntil(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
+  return nodes;
+}

@@ -1,0 +1,203 @@
+// Doc tests of the pages for application developers.
+import assert from 'node:assert/strict';
+import {
+  CONNECT_PRELUDE,
+  type DocTests,
+  OPEN_STORE_PRELUDE,
+  PEER_LIST,
+  READY_CHECK,
+  startOnEach,
+  stopAll,
+  votersPattern,
+} from './doc-test.js';
+
+export const DEVELOPMENT_DOC_TESTS: DocTests = {
+  async 'README.md'(sandbox, takeSnippet) {
+    const machines = await sandbox.addThreeMachines();
+    const [machine1] = machines;
+    sandbox.writeFile('try.mjs', takeSnippet('const peers'));
+    await machine1.run(takeSnippet('node try.mjs'), /^Ada\nuser\/1\n$/);
+
+    const localCluster = await machine1.start(takeSnippet('npx eraft cluster'));
+    await machine1.run(takeSnippet('eraft put'));
+    await machine1.run(takeSnippet('eraft get'), /^hello/);
+    await machine1.run(takeSnippet('eraft status'), /leader/);
+    await stopAll([
+      await machine1.start(sandbox.programCommand(takeSnippet('kv.append')), /Ada.*ready/s),
+      localCluster,
+    ]);
+
+    const servers = await startOnEach(machines, takeSnippet('serve --id 1'));
+    await machine1.retryUntil('curl 10.0.0.1:2460/ready');
+    await machine1.run(sandbox.programCommand(takeSnippet('Client.connect')));
+    await machine1.run(takeSnippet('curl -X PUT'), /revision/);
+    await stopAll(servers);
+
+    const joinedNodes = [
+      await machine1.start(takeSnippet('./a')),
+      await machine1.start(takeSnippet('./b')),
+      await machine1.start(takeSnippet('./c')),
+    ];
+    await machine1.retryUntil(takeSnippet('node list'), votersPattern(3));
+    await stopAll(joinedNodes);
+
+    await machine1.start(takeSnippet('eraft cluster --nodes 5'));
+    const bench = await machine1.start(takeSnippet('eraft bench').replace('--duration 60', '--duration 3'), /^/);
+    await machine1.run(takeSnippet('eraft status'), /shard/);
+    await machine1.run(takeSnippet('shard move'));
+    await machine1.run(takeSnippet('set replicas'));
+    await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[3(,5){7}\]/);
+    await bench.waitForOutput(/p99/);
+  },
+
+  async 'docs/building.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start(takeSnippet('eraft cluster'));
+    sandbox.writeFile(
+      'seats.mjs',
+      ['Client.connect', 'transact', 'getEntry', 'EraftError'].map(takeSnippet).join('\n'),
+    );
+    await machine1.run(takeSnippet('node seats.mjs'), /^(concert\/seat\/a\d free\n){3}\[ true, false \]\n$/);
+    await machine1.run(takeSnippet('eraft scan'), /Ada.*Edsger.*free.*sold\s+1.*Grace/s);
+    await machine1.run(takeSnippet('curl'), /^Ada$/);
+  },
+
+  async 'docs/services.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
+    const writes = `setInterval(() => kv.put('config/a', 'changed'), 50);`;
+    await stopAll([
+      await machine1.start(
+        sandbox.programCommand(CONNECT_PRELUDE, writes, takeSnippet('is gone')),
+        /config\/a changed \d/,
+      ),
+    ]);
+    await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('indexer/cursor')), /ready/);
+    await machine1.retryUntil('curl 127.0.0.1:2460/v1/kv/indexer/cursor');
+    await machine1.start(takeSnippet('eraft watch'), /changed/);
+    const report = takeSnippet('report/lock').replace('https://example.com/figures', 'http://127.0.0.1:2460/health');
+    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.touch'), report), /^true\n$/);
+    await machine1.start(
+      sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.holder')),
+      /value: '10.0.0.7:8080', token: \d+.*ready/s,
+    );
+  },
+
+  async 'docs/embedding.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const serving = await machine1.start(sandbox.programCommand(takeSnippet('store.serve')), /try: eraft status/);
+    await machine1.run('eraft status', /leader/);
+    await serving.stop();
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('store.metrics')));
+    await machine1.run('eraft inspect eraft.backup');
+    await machine1.run(sandbox.programCommand(takeSnippet('pollMicros'), `await store.put('a', '1')`));
+    await machine1.run(sandbox.programCommand(takeSnippet('node:cluster')), /value: 4/);
+  },
+
+  async 'docs/adapters.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run(sandbox.programCommand(takeSnippet('EraftLevel')), /^ada 1815\n$/);
+    await machine1.run(
+      sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('KeyvEraft'), `console.log(await cache.get('/home'))`),
+      /hello/,
+    );
+    await machine1.start('eraft serve');
+    await machine1.start(sandbox.programCommand(takeSnippet('createStorage')), /update session:1/);
+  },
+
+  async 'docs/engine.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const counter = takeSnippet('class Counter');
+    await machine1.run(sandbox.programCommand(counter), /^5\n5\n$/);
+    await machine1.run(
+      sandbox.programCommand(counter, takeSnippet('simulate').replace('seed <= 20', 'seed <= 1')),
+      /^10\n10\n$/,
+    );
+  },
+
+  async 'docs/api.md'(sandbox, takeSnippet) {
+    const [machine1, machine2, machine3] = await sandbox.addThreeMachines();
+    const serve = (n: number) => `eraft serve --data-dir /var/lib/eraft --listen 10.0.0.${n}:2460 --insecure`;
+    const others = Promise.all(
+      [machine2, machine3].map((machine, i) => machine.start(`${serve(i + 2)} --id ${i + 2} --peers ${PEER_LIST}`)),
+    );
+    const embeddedNode = sandbox.programCommand(
+      takeSnippet('store.ready'),
+      takeSnippet(`on('failed'`),
+      `console.log('ready')`,
+    );
+    const [first, servers] = await Promise.all([machine1.start(embeddedNode, /^ready/), others]);
+    await machine2.run(`cd /var/lib && ${sandbox.programCommand(takeSnippet('const remote'))}`, /^Ada\n$/);
+    await machine2.run(sandbox.programCommand(takeSnippet('billing'), 'await client.close()'), /closed/);
+
+    const calls = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
+    const blocks = [...calls, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
+    const combinedProgram = sandbox.programCommand(
+      OPEN_STORE_PRELUDE,
+      ...blocks,
+      takeSnippet('EraftError'),
+      takeSnippet('store.backup'),
+      takeSnippet('kv.status'),
+    );
+    await machine1.run(combinedProgram, /1 made.*1: leader/s);
+    const writes = `setInterval(() => kv.put('session/8', 'changed'), 50);`;
+    await stopAll([
+      await machine1.start(
+        sandbox.programCommand(OPEN_STORE_PRELUDE, writes, takeSnippet('kv.holder')),
+        /'me'.*changed/s,
+      ),
+    ]);
+
+    const remote = CONNECT_PRELUDE.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
+    for (const n of [4, 5])
+      servers.push(
+        await (await sandbox.addMachine(n)).start(`${serve(n)} --peer-listen 10.0.0.${n}:2470 --join 10.0.0.2:2460`),
+      );
+    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.replace')), /1 voter true/);
+    await first.stop();
+    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.split')), /^3 m /m);
+    await stopAll(servers);
+    await machine1.run(sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(kept)'), /before-recovery/);
+  },
+
+  async 'docs/http.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft cluster');
+    await machine1.run(takeSnippet('-X PUT'), /^{"revision":\d+}/);
+    await machine1.run(takeSnippet('kv/greeting'), /^hello$/);
+    await machine1.run(takeSnippet('op=increment'), /^{"revision":\d+,"value":5}/);
+    await machine1.run(takeSnippet('v1/scan'), /^{"key":"greeting","value":"hello","revision":\d+}/);
+    await machine1.run(takeSnippet('kv?key='), /revision/);
+    await machine1.run('eraft get a/../b', /hello/);
+    await machine1.start(takeSnippet('v1/watch'), /^id: .*\ndata: .*"ready"/m);
+    await machine1.run(takeSnippet('v1/sessions'));
+    assert.equal(await machine1.run(takeSnippet('$KEY'), /"value":10/), await machine1.run(takeSnippet('$KEY')));
+  },
+
+  async 'docs/redis.md'(sandbox, takeSnippet) {
+    const [machine1, machine2] = await sandbox.addThreeMachines();
+    const set = takeSnippet('redis-cli set');
+    await machine2.run('cd /var/lib');
+    await machine2.start(takeSnippet('eraft serve'));
+    await machine2.retryUntil(READY_CHECK);
+    await machine2.run(set, /^OK/);
+    await machine1.start(takeSnippet('eraft cluster'));
+    await machine1.run(set, /^OK/);
+    const imports = `import { Redis } from 'ioredis'; import { createSentinel } from 'redis';`;
+    const clients = takeSnippet('sentinels')
+      .replace('new Redis', 'const a = $&')
+      .replace('createSentinel', 'const b = $&');
+    const reads = `await b.connect(); console.log(await a.get('greeting'), await b.get('greeting'));`;
+    await machine1.start(sandbox.programCommand(imports, clients, reads), /hello hello/);
+  },
+
+  async 'examples/ledger/README.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run('cp -r node_modules/eraft/examples/ledger . && cd ledger');
+    await machine1.run(`SEED=1 ${takeSnippet('node --test')}`, /pass 1/);
+    await machine1.start(`${takeSnippet('for id in')}; wait`, /(http:.*){3}/s);
+    await machine1.run(takeSnippet('to=ada'), /{"ok":true,"balance":100}/);
+    await machine1.run(takeSnippet('to=bob'), /{"ok":true,"balance":70}/);
+    await machine1.run(takeSnippet('account=bob'), /{"balance":30}/);
+  },
+};

@@ -1,0 +1,134 @@
+// Doc tests of the pages about operating a cluster.
+import type { Machine, Sandbox } from '../sandbox.js';
+import {
+  type DocTests,
+  forMachine,
+  PEER_LIST,
+  READY_CHECK,
+  startOnEach,
+  stopAll,
+  type TakeSnippet,
+  votersPattern,
+} from './doc-test.js';
+
+const SERVE = `eraft serve --id 1 --data-dir /var/lib/eraft --listen 10.0.0.1:2460 --insecure --peers ${PEER_LIST}`;
+
+async function testHealthAndBackup(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
+  const server = await machine1.start(takeSnippet('--label'));
+  await machine1.run('eraft put greeting hello');
+  await machine1.run(takeSnippet('eraft status'), /leader/);
+  await machine1.run(takeSnippet('/ready'));
+  await machine1.run(takeSnippet('/health'));
+  await machine1.run(takeSnippet('/metrics'), /^eraft_/m);
+  await machine1.run(takeSnippet('backup all.snap'));
+  await machine1.run(takeSnippet('inspect all.snap'));
+  await machine1.run(`${takeSnippet('backup -')} >piped.snap && eraft inspect piped.snap`);
+  await machine1.run(takeSnippet('/var/lib/new'));
+  await server.stop();
+}
+
+async function testShardCommands(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
+  await machine1.run(takeSnippet('shard split'));
+  await machine1.run(takeSnippet('shard list'), /user\/m/);
+  await machine1.run(takeSnippet('eraft status'), /shards/);
+  // Look up the shard id, because ids may have gaps: a retried split request allocates another one.
+  const secondShardId = `$(eraft shard list --json | jq '.shards[1].id')`;
+  for (const subcommand of ['shard move', 'shard lead', 'shard release'])
+    await machine1.run(takeSnippet(subcommand).replace(`${subcommand} 3`, () => `${subcommand} ${secondShardId}`));
+  await machine1.run(takeSnippet('set replicas'));
+  await machine1.run(takeSnippet('--at'));
+  await machine1.run(takeSnippet('set split-size'), /2\.0 GiB.*\/s\b/);
+  await machine1.run(takeSnippet('set split-load'), /^(?!.*\/s\b).*2\.0 GiB/s);
+  await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
+}
+
+/** Runs the whole page on one cluster, and checks that the key written first survives every step. */
+async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machines = await sandbox.addThreeMachines();
+  const [machine1, machine2, machine3] = machines;
+  await testHealthAndBackup(machine1, takeSnippet);
+  const restore = takeSnippet('restore all.snap');
+  await Promise.all(machines.map((machine, i) => machine.run(forMachine(i + 1, restore))));
+  const servers = await startOnEach(machines, SERVE);
+  await machine1.run(takeSnippet('export ERAFT_ENDPOINTS'));
+  await machine1.retryUntil('eraft get greeting', /^hello/);
+  await machine1.run(takeSnippet('node lead'), /^2 \*/m);
+
+  await servers.pop()?.stop('KILL');
+  const join = takeSnippet('--listen 10.0.0.4');
+  servers.push(await (await sandbox.addMachine(4)).start(join));
+  await machine1.run(takeSnippet('node list'), /^4 +learner/m);
+  await machine1.run(takeSnippet('node replace'), /^4 +voter/m);
+  for (const n of [5, 6]) servers.push(await (await sandbox.addMachine(n)).start(forMachine(n, join)));
+  await machine1.run(takeSnippet('node voters'));
+  await machine1.retryUntil('eraft node list', votersPattern(5));
+  await testShardCommands(machine1, takeSnippet);
+  await machine1.run('eraft node voters 3');
+  await machine1.run(takeSnippet('node remove 5'));
+
+  await stopAll(servers);
+  await machine1.run(takeSnippet('--dry-run'), /\/var\/lib\/eraft.*\b[0-9a-f]{32}\b/s);
+  sandbox.writeFile('recover.sh', takeSnippet('eraft recover'));
+  await machine1.run(
+    `echo yes | script -qec 'bash recover.sh' /dev/null`,
+    /\/var\/lib\/eraft\b.*\byes\b.*\/var\/lib\/eraft\/before-recovery/s,
+  );
+  await machine1.start(SERVE);
+  const rejoin = takeSnippet('--listen 10.0.0.2');
+  for (const [i, machine] of [machine2, machine3].entries()) {
+    await machine.run('rm -r /var/lib/eraft');
+    await machine.start(forMachine(i + 2, rejoin));
+  }
+  await machine1.retryUntil('eraft node list', votersPattern(3));
+  await machine1.run('eraft get greeting', /^hello/);
+}
+
+export const OPERATIONS_DOC_TESTS: DocTests = {
+  'docs/operations.md': testOperationsPage,
+
+  async 'docs/recipes.md'(sandbox, takeSnippet) {
+    const machines = await sandbox.addThreeMachines();
+    const [machine1, machine2] = machines;
+    const servers = await startOnEach(machines, SERVE);
+    await machine1.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
+    await machine1.retryUntil('eraft put greeting moved');
+    await machine1.run(takeSnippet('eraft backup'));
+    await machine1.run(takeSnippet('eraft restore'));
+    servers.push(await machine1.start(takeSnippet('./trial')));
+    await machine1.run(takeSnippet('eraft scan'), /greeting\s+moved/);
+    await machine1.run(takeSnippet('eraft status'), /commit.*applied/);
+    await stopAll(servers);
+    for (const [i, machine] of machines.entries())
+      await machine.run(`ip address flush dev eth0 && ip address add 10.1.0.${i + 1}/8 dev eth0`);
+    await startOnEach(machines, takeSnippet('--listen 10.1.0.1'));
+    await machine1.retryUntil('curl 10.1.0.3:2460/v1/kv/greeting', /^moved/);
+
+    const embedded = `import { Store } from 'eraft'; await (await Store.open({ dir: './data' })).put('was', 'embedded');`;
+    await machine2.run(sandbox.programCommand(embedded));
+    await machine2.start(takeSnippet('--data-dir ./data'));
+    await machine2.run(sandbox.programCommand(takeSnippet('Client.connect')));
+    await machine2.run('eraft scan', /hello.*embedded/s);
+  },
+
+  async 'docs/upgrades.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft cluster');
+    await machine1.run(takeSnippet('eraft backup'));
+    await machine1.run(takeSnippet('node lead'), /^2 \*/m);
+    await machine1.run(takeSnippet('node remove'), /^eraft: .*\b2\b/m); // warns about the even number of voters
+  },
+
+  async 'docs/configuration.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    sandbox.writeFile('eraft.toml', takeSnippet('[peers]'));
+    await stopAll([
+      await machine1.start('eraft serve --config eraft.toml', /"event":"serving","address":"10.0.0.1:2460"/),
+    ]);
+    await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
+    await machine1.retryUntil(READY_CHECK);
+    await machine1.run(takeSnippet('eraft put'));
+    await machine1.run('curl 127.0.0.1:2460/v1/kv/note', /^--json$/);
+    await machine1.run('curl -X PUT --data odd 127.0.0.1:2460/v1/kv/--json');
+    await machine1.run(takeSnippet('eraft get'), /^odd/);
+  },
+};

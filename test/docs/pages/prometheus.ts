@@ -1,0 +1,110 @@
+// Runs a real Prometheus against a real cluster with the files in deploy/. Every query must return data, and faults
+// must trigger the right alerts.
+import assert from 'node:assert/strict';
+import { parse } from 'yaml';
+import { eventually } from '../../support/eventually.js';
+import { readText } from '../../support/sources.js';
+import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
+import { addDeployMachine, shellQuote } from './deployed-cluster.js';
+import { PEER_LIST, type TakeSnippet } from './doc-test.js';
+
+const API = 'http://127.0.0.1:9090/api/v1';
+const CURL = 'curl --cacert eraft-certs/ca.crt';
+const RULES: { alert: string; expr: string }[] = parse(readText('deploy/prometheus/alerts.yml')).groups[0].rules;
+
+interface Sample {
+  readonly metric: Record<string, string>;
+  readonly value: [time: number, value: string];
+}
+
+async function query(machine: Machine, expr: string): Promise<Sample[]> {
+  const expanded = expr.replaceAll('$job', 'eraft').replaceAll('$instance', '.*').replaceAll('$__rate_interval', '5m');
+  return JSON.parse(await machine.run(`curl ${API}/query --data-urlencode ${shellQuote([`query=${expanded}`])}`)).data
+    .result;
+}
+
+function waitForData(machine: Machine, expr: string): Promise<void> {
+  return eventually(async () =>
+    assert.ok(
+      (await query(machine, expr)).some(({ value }) => Number.isFinite(Number(value[1]))),
+      `no data: ${expr}`,
+    ),
+  );
+}
+
+/**
+ * Waits until exactly these alerts are pending or firing. Ignores alerts about latency and disk space, which depend on
+ * the test machine.
+ */
+function waitForAlerts(machine: Machine, expected: readonly string[]): Promise<void> {
+  return eventually(async () => {
+    const active = await query(machine, 'count by (alertname) (ALERTS{alertname!~".*(Slow|Often|FillsUp)"})');
+    assert.deepEqual(
+      active.map(({ metric }) => metric.alertname).sort(),
+      expected.map((name) => `Eraft${name}`),
+    );
+  });
+}
+
+async function startNode(sandbox: Sandbox, id: number): Promise<BackgroundProcess> {
+  const machine = await sandbox.addMachine(id);
+  return await machine.start(
+    `cd prometheus/eraft-certs && exec eraft serve --id ${id} --data-dir /var/lib/eraft --listen 10.0.0.${id}:2460 --peers ${PEER_LIST} ` +
+      `--redis-listen 127.0.0.1:6379 --auth --root-token-file root.token --tls-ca ca.crt --tls-cert node-${id}.crt --tls-key node-${id}.key`,
+  );
+}
+
+async function checkQueries(machine: Machine): Promise<void> {
+  const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
+  for (const { title, targets = [] } of panels) {
+    const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
+    for (const { expr } of targets) await waitForData(machine, isUnderLoad ? `${expr} > 0` : expr);
+  }
+  for (const { query: text } of templating.list.slice(1)) {
+    const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(text) ?? [];
+    assert.ok((await query(machine, series))[0]?.metric[label], text);
+  }
+  // An alert rule that refers to a missing series would never fire.
+  for (const { expr } of RULES)
+    for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await waitForData(machine, series);
+}
+
+export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await addDeployMachine(sandbox, 'prometheus', 9);
+  await machine.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
+  const nodes = await Promise.all([1, 2, 3].map((id) => startNode(sandbox, id)));
+  await machine.run('export ERAFT_TIMEOUT_MS=60000');
+  await machine.run(
+    ['install', 'cp deploy', 'cp eraft-certs', 'export', 'user add', 'promtool'].map(takeSnippet).join(' && '),
+  );
+  await machine.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
+  await machine.run(`sed -i 's/15s/1s/' monitoring/prometheus.yml`);
+  await machine.start(takeSnippet('--config.file'), /ready to receive/);
+  await machine.run('eraft shard split m');
+  await waitForData(machine, 'sum(up) == 3');
+
+  const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
+  await machine.retryUntil(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
+  const text = await machine.run(
+    `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
+  );
+  await machine.run('promtool check metrics < metrics', /^$/);
+  for (const page of ['monitoring', 'operations', 'encryption', 'configuration']) {
+    for (const [name] of readText(`docs/${page}.md`).matchAll(/(?<=`)eraft_\w+(?=`)/g))
+      assert.ok(text.includes(`# TYPE ${name} `), name);
+  }
+  await checkQueries(machine);
+  await waitForAlerts(machine, []);
+
+  await machine.run('eraft cert node 1 10.0.0.1 --force --days 7');
+  for (const node of nodes.slice(1)) await node.stop('KILL');
+  await waitForAlerts(machine, [
+    'CertificateExpiresSoon',
+    'NoLeader',
+    'NodeBehind',
+    'NodeDown',
+    'PeerUnreachable',
+    'ShardWithoutLeader',
+  ]);
+  assert.doesNotMatch(await machine.run(`curl ${API}/rules`), /"health":"err"|error expanding/);
+}

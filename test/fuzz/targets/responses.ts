@@ -1,0 +1,202 @@
+// Fuzz targets for the responses that a node sends to a client or to a joining node.
+import assert from 'node:assert/strict';
+import { Builder } from 'flatbuffers';
+import { EraftError } from '../../../ts/base/errors.js';
+import { configurationFromWire } from '../../../ts/client/admin/placement.js';
+import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
+import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
+import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
+import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
+import {
+  decodeError,
+  decodeLeader,
+  decodeStatusReply,
+  decodeWelcome,
+  encodeError,
+  encodeLeader,
+  encodeStatusReply,
+  encodeWelcome,
+} from '../../../ts/proto/connection-frames.js';
+import type { EntryReader } from '../../../ts/proto/entry-reader.js';
+import { frameBody } from '../../../ts/proto/frame.js';
+import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
+import { decodeMembersReply } from '../../../ts/proto/members.js';
+import { decodeConfiguration } from '../../../ts/proto/placement.js';
+import { decodeReadResult } from '../../../ts/proto/read-batch.js';
+import { ResultReader } from '../../../ts/proto/result-batch.js';
+import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
+import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
+import { parseClusterStatus } from '../../../ts/proto/status.js';
+import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
+import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
+import { A, clientFrame, ID, jsonInTable, jsonOf, M, textOf, UID, Z } from './helpers.js';
+
+const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
+const isViolation = (error: unknown): boolean => error instanceof WebSocketProtocolError;
+
+function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
+  const results = [];
+  while (reader.next()) results.push(fields(reader));
+  return results;
+}
+
+const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
+
+function changePage(): Uint8Array {
+  const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
+  const builder = new Builder(128);
+  const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
+  builder.finish(ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createUnsentVector(builder, M), changes));
+  return builder.asUint8Array();
+}
+
+function readMessages(chunks: readonly Buffer[]): unknown[] {
+  const results: unknown[] = [];
+  const reader = new MessageReader(256, {
+    onMessage: (payload, isBinary) => results.push([isBinary, Buffer.from(payload)]),
+    onControlFrame: (opcode, payload) => results.push([opcode, Buffer.from(payload)]),
+    onCloseFrame: (code) => results.push(code),
+  });
+  const initialBufferBytes = reader.freeSpace().length;
+  for (const chunk of chunks) reader.push(chunk);
+  assert.ok(
+    reader.freeSpace().length <= initialBufferBytes,
+    'the receive buffer grew for a message that exceeds the limit',
+  );
+  return results;
+}
+
+export const ANSWERS: Target = {
+  handshake: {
+    // The key and the accept value are the example from RFC 6455.
+    samples: [
+      'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: x, Upgrade\r\nContent-Length: 0\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
+    ],
+    decode: (head) => [
+      rejectionBodyBytes(textOf(head)),
+      validateUpgradeResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ=='),
+    ],
+    isExpectedError: isViolation,
+  },
+  'web-socket': {
+    samples: ['\x02\x01a\x89\x01p\x80\x7e\0\x02bc\x88\x04\x03\xe8ok', '\x82\x7f\0\0\0\0\0\0\0\x03abc\x81\0'].map(
+      bufferOf,
+    ),
+    ...streamDecoder(readMessages),
+    isExpectedError: isViolation,
+  },
+  welcome: clientFrame(decodeWelcome, encodeWelcome, {
+    ...{ version: 1, features: 1n, cluster: ID, node: 2, server: 'eraft' },
+    ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
+  }),
+  leader: clientFrame(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
+    id: 1,
+    address: 'a:1',
+    endpoints: 'a:1,b:2',
+    removed: true,
+  }),
+  error: decoder({
+    samples: [
+      frameBody(
+        encodeError(
+          new EraftError('ERAFT_TIMEOUT', 'why', {
+            outcome: 'unknown',
+            leader: { id: 1, address: 'a:1' },
+            bytes: 2,
+            bytesMax: 1,
+          }),
+          1,
+          1,
+        ),
+      ),
+    ],
+    decode: decodeError,
+    encode: (error) => frameBody(encodeError(error, 1, 1)),
+    check: ({ outcome, retryable }) => assert.ok(outcome !== 'unknown' || !retryable),
+  }),
+  results: {
+    samples: [
+      buildResultBatch({
+        firstRevision: 4,
+        count: 2,
+        results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: A, revision: 1 }, { number: -5 }],
+      }),
+    ],
+    decode: (body) => readAll(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
+  },
+  'read-result': {
+    samples: [buildReadResult(8, [ENTRY, { present: false }, { present: true, valueOmitted: true, valueLength: 9 }])],
+    decode: (body) => entries(decodeReadResult(body).entries),
+  },
+  'scan-page': {
+    samples: [
+      buildScanPage({ revision: 8, more: true, snapshot: 9, entries: [A, M].map((key) => ({ ...ENTRY, key })) }),
+    ],
+    decode: (body) => entries(decodeScanPage(body).entries),
+  },
+  'change-page': {
+    samples: [changePage()],
+    decode: (body) =>
+      readAll(new ChangeReader(body), (c) => {
+        assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
+        return [c.kind, c.cause, c.revision, c.position];
+      }),
+  },
+  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
+  'shard-map': {
+    ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
+      version: 3,
+      shards: ['', 'm', 'mn'].map((key, i) => ({ start: Buffer.from(key), group: i + 1 })),
+    }),
+    check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => shardIndexOf(map, start) === i)),
+  },
+  'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { node: 1, data: M }),
+  'compact-reply': {
+    ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'made', index: 2 }]),
+    allowsUnsafeNumbers: true,
+  },
+  'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
+  status: {
+    samples: [
+      jsonOf({ clusterId: ID, leader: 1, replicas: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
+    ],
+    decode: (json) => parseClusterStatus(json.toString()),
+    allowsUnsafeNumbers: true,
+  },
+  'members-reply': decoder({
+    ...jsonInTable(decodeMembersReply, {
+      cluster: 'c',
+      bootstrapId: ID,
+      index: 1,
+      nextId: 2,
+      voters: 3,
+      level: { number: 1, since: '0.1.0' },
+      nodes: [{ id: 1, uid: UID, role: 'voter', address: 'a:1', peerAddress: 'a:2', connected: true, leader: true }],
+    }),
+    check: ({ level, nodes }) => [
+      level.since.length,
+      nodes.map(({ id, uid }) => [BigInt(id), BigInt(`0x${uid ?? 0}`)]),
+    ],
+    allowsUnsafeNumbers: true,
+  }),
+  configuration: decoder({
+    ...jsonInTable(decodeConfiguration, {
+      number: 1,
+      shards: [
+        {
+          shard: 2,
+          start: '',
+          end: 'bQ==',
+          nodes: [2, 1],
+          learners: [],
+          leader: 1,
+          bytes: 9,
+          pinned: true,
+          wanted: [1],
+        },
+      ],
+    }),
+    check: configurationFromWire,
+    allowsUnsafeNumbers: true,
+  }),
+};

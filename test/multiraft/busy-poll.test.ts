@@ -1,0 +1,83 @@
+// Busy polling: when the event loop spins and when it sleeps. The clock is simulated.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { BusyPoller } from '../../ts/multiraft/busy-poll.js';
+
+const POLL_MS = 0.01;
+
+class FakeEventLoop {
+  now = 0;
+  /** The time that passes each time the poller yields the CPU. */
+  yieldMs = 0;
+  #immediates: (() => void)[] = [];
+  readonly poller = new BusyPoller({
+    clock: { now: () => this.now, after: () => assert.fail(), endOfTurn: (run) => void this.#immediates.push(run) },
+    pollMsMax: 1,
+    yieldCpu: () => {
+      this.now += this.yieldMs;
+    },
+  });
+
+  /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
+  wait(awaited: 'request' | 'answer', ms: number, isTick = false): number {
+    const startedAt = this.now;
+    this.poller.beginWait(awaited);
+    while (this.#immediates.length > 0 && this.now < startedAt + ms) {
+      assert.equal(this.#immediates.length, 1);
+      this.now += POLL_MS;
+      this.#immediates.shift()?.();
+    }
+    const polledFor = this.now - startedAt;
+    this.now = Math.max(this.now, startedAt + ms);
+    this.poller.endWait(isTick);
+    this.#immediates.shift()?.(); // Runs the poll callback that is still queued before the turn.
+    return polledFor;
+  }
+
+  waitRepeatedly(...args: Parameters<FakeEventLoop['wait']>): number[] {
+    return Array.from({ length: 50 }, () => this.wait(...args));
+  }
+}
+
+const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
+
+test('the loop polls while waits are short, and stops after a few long waits', () => {
+  const loop = new FakeEventLoop();
+  assert.equal(loop.wait('request', 0.5), 0, 'the first wait does not poll');
+  assert.ok(Number(loop.waitRepeatedly('request', 0.5).at(-1)) >= 0.5);
+  const longWaits = loop.waitRepeatedly('request', 100);
+  assert.ok(sum(longWaits) < 2.1, `${sum(longWaits)} ms`);
+  assert.ok(loop.poller.polledMs > 20 && loop.poller.polledMs < 25, `${loop.poller.polledMs} ms`);
+});
+
+test('when requests are rare, the loop polls only for disk responses, and only if the disk is fast', () => {
+  for (const diskMs of [0.2, 5]) {
+    const loop = new FakeEventLoop();
+    const pairs = Array.from({ length: 50 }, () => [loop.wait('answer', diskMs), loop.wait('request', 20)] as const);
+    assert.equal(sum(pairs.map(([, request]) => request)), 0);
+    assert.equal(sum(pairs.map(([response]) => response)) > 0, diskMs < 1);
+  }
+});
+
+test('frequent ticks do not keep the loop polling', () => {
+  const loop = new FakeEventLoop();
+  loop.waitRepeatedly('request', 0.5);
+  assert.equal(sum(loop.waitRepeatedly('request', 0.5, true).slice(3)), 0);
+});
+
+test('the loop stops polling when other threads compete for the CPU', () => {
+  const loop = new FakeEventLoop();
+  loop.waitRepeatedly('request', 0.9);
+  loop.yieldMs = 0.1;
+  assert.ok(loop.wait('request', 0.9) < 0.4);
+});
+
+test('next to a CPU-bound thread, polling backs off and excludes lost time slices, and it resumes when the CPU is free', () => {
+  const loop = new FakeEventLoop();
+  loop.yieldMs = 3;
+  const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('answer', 0.2));
+  assert.ok(waits().filter((ms) => ms > 1).length < 20);
+  assert.ok(loop.poller.polledMs < 1);
+  loop.yieldMs = 0;
+  assert.ok(Number(waits().at(-1)) >= 0.2);
+});

@@ -1,0 +1,107 @@
+// How a leader turns a membership request into a target configuration, or rejects it.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { applyChange, MembershipChanges } from '../../ts/multiraft/membership/changes.js';
+import { type GroupConf, initialConf, ROLE } from '../../ts/proto/group-conf.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/messages.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
+/** Voters 1, 2 and 3, and the learner 4. */
+const conf: GroupConf = {
+  ...initialConf([1, 2, 3]),
+  members: new Map(
+    [1, 2, 3, 4].map((id) => [id, { uid: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: '' }]),
+  ),
+  nextId: 5,
+};
+
+function replace(id: number, replacement: number, ...unreachable: readonly number[]): readonly number[] | null {
+  const peerState = {
+    isConnected: (memberId: number) => !unreachable.includes(memberId),
+    isCaughtUp: (memberId: number) => !unreachable.includes(memberId),
+  };
+  const result = applyChange(conf, { type: 'replace', id, by: replacement }, peerState);
+  return result && [...result.members].filter(([, { role }]) => role === ROLE.voter).map(([memberId]) => memberId);
+}
+
+test('replacing a running node with an unreachable node or a voter is rejected, with a hint to swap the arguments', () => {
+  assert.deepEqual(replace(3, 4, 3), [1, 2, 4]);
+  assert.deepEqual(replace(3, 4), [1, 2, 4], 'a node can be replaced while it is still running');
+  const swappedArgumentsError = { code: 'ERAFT_BAD_REQUEST', message: /eraft node replace 3 4/ };
+  assert.throws(() => replace(4, 3, 3), swappedArgumentsError);
+  assert.throws(() => replace(4, 3), swappedArgumentsError);
+  assert.throws(() => replace(2, 3, 3), { code: 'ERAFT_BAD_REQUEST', message: /eraft node replace 3 2/ });
+  assert.equal(replace(3, 4, 4), null, 'the request waits while the replacement is not connected yet');
+  assert.equal(replace(3, 4, 3, 4), null, 'the request waits if neither node is running');
+});
+
+test('removing the only voter promotes a learner once it has caught up, and fails if there is no learner', () => {
+  const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
+  const members = new Map([3, 4, 5].map((id) => [id, { uid: `${id}`, role: role(id), address: '' }]));
+  const removeOnlyVoter = (...caughtUp: readonly number[]): unknown => {
+    const peerState = { isConnected: () => true, isCaughtUp: (id: number) => caughtUp.includes(id) };
+    const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3 }, peerState);
+    return result && [...result.members].map(([id, member]) => [id, member.role]);
+  };
+  assert.equal(removeOnlyVoter(), null);
+  assert.deepEqual(removeOnlyVoter(5), [
+    [4, ROLE.learner],
+    [5, ROLE.voter],
+  ]);
+  const singleMember = { ...conf, members: new Map([...members].slice(0, 1)) };
+  const peerState = { isConnected: () => true, isCaughtUp: () => true };
+  assert.throws(() => applyChange(singleMember, { type: 'remove', id: 3 }, peerState), { code: 'ERAFT_BAD_REQUEST' });
+});
+
+test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
+  const place = (nodes: readonly number[], ...unreachable: readonly number[]): readonly number[] | null => {
+    const peerState = { isConnected: (id: number) => !unreachable.includes(id), isCaughtUp: () => true };
+    const result = applyChange(conf, { type: 'place', nodes }, peerState);
+    return result && [...result.members.keys()];
+  };
+  assert.deepEqual(place([3]), [3]);
+  assert.equal(place([3], 3), null, 'the group would have no quorum');
+  assert.equal(place([2, 3], 3), null);
+  assert.deepEqual(place([1, 2, 4], 2), [1, 2, 4]);
+});
+
+test('a removal fails with an error that names the nodes if another initial node has never started', () => {
+  const peerState = { isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
+  const founded = (...started: readonly number[]): GroupConf => {
+    const { members, ...rest } = initialConf([1, 2, 3, 4, 5]);
+    return {
+      ...rest,
+      members: new Map([...members].map(([id, m]) => [id, started.includes(id) ? { ...m, uid: `${id}` } : m])),
+    };
+  };
+  const remove = (conf: GroupConf, id: number): GroupConf | null =>
+    applyChange(conf, { type: 'remove', id }, peerState);
+  const bothUnstartedError = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
+  assert.throws(() => remove(founded(1, 2, 3), 4), bothUnstartedError);
+  assert.throws(() => remove(founded(1, 2, 3), 5), bothUnstartedError);
+  assert.throws(
+    () => remove(founded(1, 2, 3, 4), 4),
+    goldenError('one replica has never run', 'ERAFT_UNAVAILABLE', { mentions: [5] }),
+  );
+  const remaining = remove(founded(1, 2, 3, 4), 5);
+  assert.deepEqual([...(remaining?.members.keys() ?? [])], [1, 2, 3, 4]);
+});
+
+test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
+  const peerState = { isConnected: () => true, isCaughtUp: () => true };
+  const changes = new MembershipChanges();
+  for (const id of [3, 4]) changes.request({ type: 'remove', id }, () => true, assert.ifError);
+  const membersAfterNext = (canBegin: (target: GroupConf) => boolean): number[] => [
+    ...(changes.next(conf, peerState, canBegin)?.members.keys() ?? []),
+  ];
+  assert.deepEqual(
+    membersAfterNext(({ members }) => members.has(3)),
+    [1, 2, 3],
+  );
+  assert.deepEqual(
+    membersAfterNext(() => true),
+    [1, 2, 4],
+  );
+});

@@ -1,0 +1,125 @@
+// The order of work within a turn, and the batching of proposals by group commit.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { DEFAULT_RAFT_TIMEOUTS } from '../../ts/multiraft/options.js';
+import { putFrame } from '../support/simulated/frames.js';
+import { base64, replicaOn, requestPlacement, runUntilAsync, withGroup } from '../support/simulated/shards.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
+
+const KiB = 1024;
+
+test('a leader sends entries to its peers before it wakes the WAL writer thread', async () => {
+  await using sim = new Simulation({ seed: 411 });
+  const order: string[] = [];
+  const endpoint = sim.hub.endpoint.bind(sim.hub);
+  sim.hub.endpoint = (id) => {
+    const network = endpoint(id);
+    const flush = network.flush.bind(network);
+    network.flush = () => {
+      order.push(`${id} flush`);
+      flush();
+    };
+    return network;
+  };
+  for (const id of sim.ids) {
+    await sim.start(id);
+    const logState = sim.node(id).storage?.log;
+    assert.ok(logState);
+    const submit = logState.submit.bind(logState);
+    const write = logState.startWrite.bind(logState);
+    logState.submit = (...records) => {
+      order.push(`${id} submit`);
+      return submit(...records);
+    };
+    logState.startWrite = () => {
+      order.push(`${id} write`);
+      write();
+    };
+  }
+  const leader = sim.waitForLeader();
+  sim.run(1_000);
+  order.length = 0;
+  new FrameClient(sim).send(leader, putFrame([{ key: 'a', value: '1' }]));
+  sim.runUntil(() => order.includes(`${leader} write`), 'a write');
+  const leaderCalls = order.filter((what) => what.startsWith(`${leader} `));
+  const submitted = leaderCalls.indexOf(`${leader} submit`);
+  assert.deepEqual(leaderCalls.slice(submitted, submitted + 3), [
+    `${leader} submit`,
+    `${leader} flush`,
+    `${leader} write`,
+  ]);
+});
+
+/**
+ * Starts a cluster whose leader is partitioned and has one entry pending on a stalled disk. Then sends `puts` more
+ * writes, each in its own turn.
+ */
+async function withStalledLeader(seed: number, puts: number, value: string) {
+  const sim = await Simulation.start({ seed });
+  const leader = sim.waitForLeader();
+  sim.run(1_000);
+  for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
+  sim.node(leader).isDiskStalled = true;
+  const client = new FrameClient(sim);
+  const logState = () => sim.kvNode(leader).service.status();
+  const first = logState().lastIndex + 1;
+  client.send(leader, putFrame([{ key: 'first', value: '1' }]));
+  sim.runUntil(() => logState().lastIndex === first, 'the first entry');
+  for (let i = 0; i < puts; i++) {
+    client.send(leader, putFrame([{ key: 'later', value }]));
+    sim.run(1);
+  }
+  return { sim, leader, client, logState, first };
+}
+
+test('commands that arrive during a WAL write are batched into one entry when the write completes', async () => {
+  const { sim, leader, client, logState, first } = await withStalledLeader(412, 5, 'v');
+  await using _ = sim;
+  assert.equal(logState().lastIndex, first);
+  sim.node(leader).isDiskStalled = false;
+  sim.runUntil(() => logState().lastIndex > first, 'the next entry');
+  assert.equal(logState().lastIndex, first + 1);
+  sim.hub.partition();
+  sim.runUntil(() => client.responses.size === 6, 'the responses');
+});
+
+test("a batch is proposed once the previous entry commits, even if the leader's disk is still stalled", async () => {
+  const { sim, logState, first } = await withStalledLeader(413, 5, 'v');
+  await using _ = sim;
+  assert.equal(logState().commitIndex, first - 1);
+  sim.hub.partition();
+  sim.runUntil(() => logState().lastIndex > first, 'the next entry', 300);
+  assert.deepEqual([logState().lastIndex, logState().commitIndex], [first + 1, first]);
+});
+
+test('a batch that reaches the size limit is proposed without waiting', async () => {
+  const { sim, logState, first } = await withStalledLeader(414, 5, 'v'.repeat(25 * KiB));
+  await using _ = sim;
+  assert.equal(logState().lastIndex, first + 1);
+});
+
+test("a shard's commands wait for another shard's WAL write, but for at most one tick", async () => {
+  await using sim = await Simulation.start({ seed: 415 });
+  const leader = sim.waitForLeader();
+  await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
+  const lastIndexes = (): (number | undefined)[] => [2, 3].map((id) => replicaOn(sim, leader, id)?.raft.lastIndex);
+  await runUntilAsync(
+    sim,
+    () => [2, 3].every((id) => replicaOn(sim, leader, id)?.isEstablishedLeader === true),
+    'both shards have a leader',
+  );
+  const [left = 0, right = 0] = lastIndexes();
+  for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
+  sim.node(leader).isDiskStalled = true;
+  const client = new FrameClient(sim);
+  client.send(leader, withGroup(2, putFrame([{ key: 'a', value: '1' }])));
+  sim.runUntil(() => lastIndexes()[0] === left + 1, 'the first entry');
+  client.send(leader, withGroup(3, putFrame([{ key: 'x', value: '1' }])));
+  sim.run(1);
+  assert.deepEqual(lastIndexes(), [left + 1, right]);
+  sim.runUntil(
+    () => lastIndexes()[1] === right + 1,
+    'an entry of the other shard',
+    DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
+  );
+});

@@ -1,0 +1,73 @@
+// The log time of a new leader's first record, which is derived from the recovered log.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
+import { BUILD } from '../../ts/base/version.js';
+import { BufferPool } from '../../ts/multiraft/log/staging.js';
+import { Membership } from '../../ts/multiraft/membership/membership.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';
+import { type NodeContext, Replica, type ReplicaInit } from '../../ts/multiraft/replica.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import type { GroupRecovery } from '../../ts/storage/index.js';
+
+const RECOVERY = {
+  term: 3,
+  vote: 0,
+  commit: 20,
+  compactedIndex: 20,
+  compactedTerm: 3,
+  lastIndex: 20,
+  lastTime: 7_000,
+  nextRevision: 41,
+  appliedIndex: 20,
+  termRuns: new Float64Array(0),
+  sizes: new Float64Array(0),
+  confRecords: [],
+};
+
+/** Returns the log time of the first record that replica 1 writes as the leader of a single-voter group. */
+function timeOfFirstRecord(recovery: GroupRecovery): number {
+  const times: number[] = [];
+  const log = {
+    sealRecord: (...args: number[]) => {
+      times.push(args[7] as number);
+      return args[2];
+    },
+    submit: () => 1,
+  };
+  const context = {
+    metaGroupId: 1,
+    storage: { log, stateMachine: { appliedIndex: () => 20 } },
+    snapshotFiles: () => ({ latest: () => null }),
+    network: { connected: () => false },
+    levelMaxOf: () => 0,
+    outbox: { add: () => undefined },
+    bufferPool: new BufferPool(),
+    logUsage: { groupCount: 0 },
+    laggingFollowers: {},
+    clock: new ProcessClock(new VirtualTime()),
+    logger: SILENT_LOGGER,
+    limits: DEFAULT_NODE_LIMITS,
+    times: { heartbeatIntervalMs: 100, electionTimeoutMs: 500 },
+    random: () => 0,
+    schedule: () => undefined,
+  };
+  const membership = new Membership({
+    ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
+    ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
+  });
+  const init = { id: 1, recovery, membership };
+  const replica = new Replica(context as unknown as NodeContext<never>, init as unknown as ReplicaInit);
+  for (let tick = 0; tick < 100 && times.length === 0; tick++) {
+    replica.raft.tick();
+    replica.processReady();
+    replica.onDurable(1);
+  }
+  const [time] = times;
+  assert.ok(time !== undefined, 'the replica did not become the leader');
+  return time;
+}
+
+test("a new leader's first record continues from the log time of the last recovered record", () => {
+  assert.equal(timeOfFirstRecord(RECOVERY as unknown as GroupRecovery), 7_000);
+});

@@ -1,0 +1,261 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { Build } from '../../ts/base/feature-level.js';
+import { Membership } from '../../ts/multiraft/membership/membership.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, initialConf, ROLE } from '../../ts/proto/group-conf.js';
+import type { PeerHello } from '../../ts/proto/peer-hello.js';
+import { fc } from '../support/fast-check.js';
+
+const build: Build = {
+  version: '1.3.0',
+  levels: [
+    { number: 1, since: '1.0.0' },
+    { number: 2, since: '1.2.0' },
+    { number: 3, since: '1.3.0' },
+  ],
+};
+const unknownLevel = (): number => 0;
+const uid = (n: number): string => n.toString(16).padStart(16, '0');
+
+function hello(from: Membership, to: number): PeerHello {
+  return {
+    version: '1.2.3',
+    levelMax: 1,
+    bootstrapId: '',
+    cluster: '',
+    node: from.id,
+    uid: from.uid,
+    to,
+    clientAddress: '',
+    peerAddress: '',
+    isUninitialized: from.state !== 'member',
+    knownUid: from.durableUidOf(to),
+    incarnation: '1'.repeat(16),
+    knownIncarnations: [],
+    confirmedIncarnation: null,
+    members: [],
+    nextId: 0,
+    term: 0,
+    isLogDamaged: false,
+    frameBytesMax: 0,
+    labels: {},
+  };
+}
+
+/** Returns an initial configuration with the given node ids and directory ids. A null directory id is unknown. */
+function conf(uids: readonly (readonly [number, string | null])[]): GroupConf {
+  const initial = initialConf(
+    uids.map(([id]) => id),
+    build.levels[0],
+  );
+  const members = uids.map(([id, knownUid]) => [id, { uid: knownUid, role: ROLE.voter, address: '' }] as const);
+  return { ...initial, members: new Map(members) };
+}
+
+interface MembershipOverrides {
+  readonly blank?: boolean;
+  readonly saved?: Uint8Array | undefined;
+  readonly ownUid?: string;
+}
+
+function replica(
+  id: number,
+  initialNodeIds: readonly number[],
+  { blank: isUninitialized = false, saved: savedConf, ownUid = uid(id) }: MembershipOverrides,
+): Membership {
+  return new Membership({
+    clusterIdCandidate: '',
+    id,
+    uid: ownUid,
+    isUninitialized,
+    initialNodeIds,
+    addresses: new Map(),
+    savedConf,
+    index: 0,
+    build,
+  });
+}
+
+const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint8Array, ownUid = uid(id)): Membership =>
+  replica(id, founders, { blank: true, saved, ownUid });
+
+test('a standalone store is admitted without confirmation from any peer', () => {
+  const standalone = uninitializedNode(1, [1]);
+  assert.deepEqual([standalone.state, standalone.requiredConfirmations, standalone.mayBeAdmitted], ['blank', 0, true]);
+});
+
+test("a peer's confirmation counts only once the peer has persisted the directory id", () => {
+  const [a, b] = [uninitializedNode(1, [1, 2]), uninitializedNode(2, [1, 2])];
+  assert.ok(b.onHello(hello(a, 2)), 'the hello changes state that must be persisted');
+  a.onHello(hello(b, 1));
+  assert.equal(a.mayBeAdmitted, false, 'the peer has recorded the id, but not durably');
+  b.onSaved(b.encode());
+  a.onHello(hello(b, 1));
+  assert.equal(a.mayBeAdmitted, true);
+});
+
+test('a saved configuration overrides the initial cluster option, and a configuration entry overrides both', () => {
+  const saved = encodeGroupConf(
+    conf([
+      [1, uid(1)],
+      [2, uid(22)],
+      [3, null],
+    ]),
+  );
+  const a = replica(1, [1, 2, 3, 4], { saved });
+  assert.deepEqual([a.ids, a.uidOf(2), a.uidOf(3), a.uidOf(4)], [[1, 2, 3], uid(22), null, undefined]);
+  assert.deepEqual(
+    a.adopt(
+      conf([
+        [1, uid(1)],
+        [2, uid(2)],
+        [3, null],
+      ]),
+      5,
+    ),
+    [2],
+  );
+  assert.equal(a.uidOf(2), uid(2));
+  assert.deepEqual(
+    a.adopt(
+      conf([
+        [1, null],
+        [2, null],
+        [3, null],
+      ]),
+      6,
+    ),
+    [],
+    'a null directory id does not erase a known one',
+  );
+  assert.equal(a.uidOf(2), uid(2));
+});
+
+test('a node has an identity mismatch if its saved or adopted configuration records another directory id for it', () => {
+  const saved = encodeGroupConf(
+    conf([
+      [1, uid(9)],
+      [2, null],
+    ]),
+  );
+  assert.equal(uninitializedNode(1, [1, 2], saved).state, 'stranger');
+  const member = replica(1, [1, 2], {});
+  member.adopt(
+    conf([
+      [1, uid(9)],
+      [2, null],
+    ]),
+    5,
+  );
+  assert.equal(member.state, 'stranger');
+});
+
+test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
+  const leader = replica(1, [1, 2, 3], {});
+  leader.onHello(hello(uninitializedNode(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
+  const initialized = replica(3, [1, 2, 3], {});
+  leader.onHello(hello(initialized, 1));
+  const proposed = leader.pendingUpdate(unknownLevel) ?? assert.fail();
+  assert.deepEqual(
+    proposed,
+    conf([
+      [1, uid(1)],
+      [2, null],
+      [3, uid(3)],
+    ]),
+  );
+  leader.adopt(proposed, 5);
+  assert.equal(leader.pendingUpdate(unknownLevel), null);
+  leader.onBecomeLeader();
+  assert.notEqual(leader.pendingUpdate(unknownLevel), null);
+});
+
+test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
+  const leader = replica(1, [1, 2, 3], {});
+  const members = new Map(leader.conf.members).set(4, { uid: uid(4), role: ROLE.learner, address: '' });
+  const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
+    const currentLevel = build.levels[level - 1] ?? assert.fail();
+    leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
+    return leader.pendingUpdate((id) => peerLevels[id - 2] ?? 0)?.level.number ?? level;
+  };
+  const cases: readonly (readonly [now: number, others: readonly [number, number, number], next: number])[] = [
+    [1, [1, 3, 3], 1],
+    [1, [3, 3, 1], 1],
+    [1, [3, 0, 3], 1],
+    [1, [3, 2, 3], 2],
+    [1, [3, 3, 3], 3],
+    [1, [9, 9, 9], 3],
+    [2, [1, 1, 1], 2],
+    [2, [3, 3, 3], 3],
+    [3, [9, 9, 9], 3],
+  ];
+  for (const [currentLevel, peerLevels, next] of cases)
+    assert.equal(levelWith(currentLevel, peerLevels), next, `${currentLevel}, others ${peerLevels}`);
+});
+
+test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
+  const saved = encodeGroupConf(
+    conf([
+      [1, uid(1)],
+      [2, uid(2)],
+      [3, null],
+      [4, null],
+    ]),
+  );
+  const a = replica(1, [1], { saved });
+  const bytes = a.encodeWithSnapshotConf(
+    conf([
+      [1, uid(1)],
+      [2, uid(22)],
+      [3, uid(3)],
+      [5, uid(5)],
+    ]),
+  );
+  assert.deepEqual([a.uidOf(3), a.durableUidOf(3)], [null, null], 'the id is not used before it is durable');
+  a.adoptSnapshotConf(decodeGroupConf(bytes), 5);
+  assert.ok(a.onSaved(bytes));
+  assert.deepEqual([a.uidOf(2), a.durableUidOf(3), a.uidOf(4), a.uidOf(5)], [uid(2), uid(3), null, undefined]);
+});
+
+// Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
+// directory ids, saves are delayed, and one data directory is replaced with an empty one.
+test('of two data directories with the same node id, at most one is ever admitted', () => {
+  const size = fc.integer({ min: 2, max: 7 });
+  const handshakes = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
+  fc.assert(
+    fc.property(size, handshakes, handshakes, (n, first, second) => {
+      const voters = Array.from({ length: n }, (_, i) => i + 1);
+      const replicas = new Map(voters.map((id) => [id, uninitializedNode(id, voters)]));
+      const runHandshakes = (pairs: readonly (readonly [number, number, boolean, boolean])[]): void => {
+        for (const [x, y, persists, sendsSnapshot] of pairs) {
+          const a = replicas.get((x % n) + 1);
+          const b = replicas.get((y % n) + 1);
+          if (a === undefined || b === undefined || a === b) continue;
+          const knownUid = b.uidOf(a.id);
+          const knownToA = a.uidOf(b.id);
+          // The connection is rejected.
+          if ((knownUid !== null && knownUid !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue;
+          const [helloFromA, helloFromB] = [hello(a, b.id), hello(b, a.id)];
+          // The connection is rejected.
+          if ((helloFromA.knownUid ?? b.uid) !== b.uid || (helloFromB.knownUid ?? a.uid) !== a.uid) continue;
+          b.onHello(helloFromA);
+          a.onHello(helloFromB);
+          for (const peer of [a, b]) {
+            if (persists) peer.onSaved(peer.encode());
+            if (peer.mayBeAdmitted) peer.admit();
+          }
+          if (!sendsSnapshot || a.state !== 'member' || b.state !== 'member') continue;
+          const merged = b.encodeWithSnapshotConf(decodeGroupConf(a.encode()));
+          b.adoptSnapshotConf(decodeGroupConf(merged), 0);
+          b.onSaved(merged);
+        }
+      };
+      runHandshakes(first);
+      const initialized = replicas.get(1)?.state === 'member';
+      replicas.set(1, uninitializedNode(1, voters, undefined, uid(0xbad)));
+      runHandshakes(second);
+      if (initialized) assert.notEqual(replicas.get(1)?.state, 'member');
+    }),
+    { numRuns: 400 },
+  );
+});

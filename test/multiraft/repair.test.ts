@@ -1,0 +1,230 @@
+// Log repair: the conditions under which a replica with a corrupt log may vote again.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { RecoveryQuorum } from '../../ts/multiraft/membership/recovery-quorum.js';
+import { LogRepair } from '../../ts/multiraft/membership/repair.js';
+import type { PeerHello } from '../../ts/proto/peer-hello.js';
+import type { Append, Message } from '../../ts/raft/messages.js';
+import { RaftNode } from '../../ts/raft/raft-node.js';
+import { goldenFile } from '../support/golden.js';
+
+const assertGolden = goldenFile(import.meta.url);
+
+const DAMAGE = {
+  description: 'frame 7 of 0000000000000001.log',
+  maybeIndex: 9,
+  maybeTerm: 3,
+  maybeVote: 0,
+  known: false,
+  storeAhead: false,
+};
+
+function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): PeerHello {
+  return {
+    version: '1.2.3',
+    levelMax: 1,
+    bootstrapId: '',
+    cluster: '',
+    node,
+    uid: '',
+    to: 1,
+    clientAddress: '',
+    peerAddress: '',
+    isUninitialized: false,
+    knownUid: null,
+    incarnation: '1'.repeat(16),
+    knownIncarnations: [],
+    confirmedIncarnation: null,
+    members: [],
+    nextId: 0,
+    frameBytesMax: 0,
+    labels: {},
+    term,
+    isLogDamaged: false,
+    ...overrides,
+  };
+}
+
+/** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
+function initialQuorumOf(n: number): RecoveryQuorum {
+  return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
+}
+
+/** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
+function damaged(commitIndex = 4): { raft: RaftNode; repair: LogRepair } {
+  const raft = new RaftNode(
+    {
+      id: 1,
+      electionTicks: 10,
+      heartbeatTicks: 1,
+      electionJitter: () => 0,
+      inflightMessagesMax: 8,
+      inflightBytesMax: 1_000,
+      appendBytesMax: 1_000,
+      uncommittedBytesMax: 1_000,
+      catchUpBytesPerTick: 1_000_000,
+      catchUpBytesMax: 1_000,
+      noopEntryBytes: 10,
+    },
+    {
+      hardState: { term: 2, vote: 0, commit: commitIndex },
+      compactedIndex: 0,
+      compactedTerm: 0,
+      termRuns: [[1, 2]],
+      sizes: [10, 10, 10, 10],
+      confs: [[0, { voters: [1, 2, 3], outgoing: [], learners: [] }]],
+      appliedIndex: 0,
+    },
+  );
+  raft.setVotingEnabled(false);
+  return { raft, repair: new LogRepair(DAMAGE, initialQuorumOf(3)) };
+}
+
+/** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
+function append(term: number, last: number, commit: number): Append {
+  const entries = Array.from({ length: last - 4 }, (_, i) => ({ index: 5 + i, term, bytes: 10 }));
+  const envelope = { from: 2, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
+  return { type: 'append', ...envelope, index: 4, logTerm: 2, entries, last };
+}
+
+/** Delivers a message and completes the resulting writes. */
+function deliver(raft: RaftNode, repair: LogRepair, m: Message): void {
+  repair.onMessage(m);
+  raft.step(m);
+  persistAll(raft);
+}
+
+function persistAll(raft: RaftNode): void {
+  while (raft.hasReady()) {
+    const { persist } = raft.ready();
+    if (persist !== null) raft.onDurable(persist);
+  }
+}
+
+function grantsVote(raft: RaftNode, from: number, term: number): boolean {
+  raft.step({ type: 'vote', from, to: 1, term, index: 100, logTerm: term, isTransfer: false });
+  const { sendNow, sendWhenDurable } = raft.ready();
+  return [...sendNow, ...sendWhenDurable].some((m) => m.type === 'voteReply' && m.granted);
+}
+
+test('a replica without corruption needs no repair', () => {
+  const { raft } = damaged();
+  const repair = new LogRepair(undefined, initialQuorumOf(3));
+  assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['whole', '', false]);
+});
+
+test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
+  const { raft, repair } = damaged();
+  repair.onHello(hello(2, 5));
+  repair.onHello(hello(2, 6));
+  repair.onHello(hello(3, 9, { isLogDamaged: true }));
+  repair.onHello(hello(3, 9, { isUninitialized: true }));
+  assert.equal(
+    repair.advance(raft, true),
+    false,
+    'a peer counts only once, and not at all if it is uninitialized or under repair',
+  );
+  assertGolden('waiting for replica 3', repair.problem);
+  repair.onHello(hello(3, 4));
+  assert.equal(repair.advance(raft, true), true);
+  assert.deepEqual([repair.phase, raft.term], ['filling', 6]);
+});
+
+test("a term found in the corrupt part of the log is used if it is higher than the peers' terms", () => {
+  const { raft, repair } = damaged();
+  repair.onHello(hello(2, 1));
+  repair.onHello(hello(3, 1));
+  repair.advance(raft, true);
+  assert.equal(raft.term, DAMAGE.maybeTerm);
+});
+
+test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
+  const { raft, repair } = damaged();
+  for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
+  repair.advance(raft, true);
+  persistAll(raft);
+
+  deliver(raft, repair, append(6, 7, 4));
+  assert.equal(repair.advance(raft, true), false, 'no entry of term 6 is committed, so the commit index may be stale');
+  assert.equal(grantsVote(raft, 3, 6), false, 'no vote is granted during the repair');
+
+  deliver(raft, repair, append(6, 7, 9));
+  assert.equal(raft.commit, 7);
+  assert.equal(repair.advance(raft, true), false, 'the committed entries 8 and 9 are still missing');
+
+  deliver(raft, repair, append(6, 9, 9));
+  repair.onConfAdopted(4);
+  assert.equal(repair.advance(raft, true), false, 'the lost entries may have changed the configuration');
+  repair.onConfAdopted(9);
+  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.phase, 'noting');
+  assert.equal(repair.advance(raft, false), false, 'the vote for this term is not durable yet');
+  persistAll(raft);
+  assert.equal(grantsVote(raft, 3, 6), false, 'the vote for this term is reserved for the leader');
+  assert.equal(repair.advance(raft, true), true);
+  assert.deepEqual([repair.phase, repair.problem], ['whole', '']);
+  for (let i = 0; i < 20; i++) raft.tick();
+  assert.equal(grantsVote(raft, 3, 99), true, 'the replica votes normally in a later term');
+});
+
+test('a configuration entry from the leader completes the catch-up, even at an index below the old end of the log', () => {
+  const { raft, repair } = damaged(1);
+  for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
+  repair.advance(raft, true);
+  persistAll(raft);
+  // These replace the uncommitted entries 2 to 4.
+  const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 }));
+  deliver(raft, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
+  assert.deepEqual([raft.lastIndex, raft.commit], [3, 3]);
+  repair.onConfAdopted(3);
+  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.phase, 'noting');
+});
+
+test("the commit index on the replica's own disk does not complete the repair", () => {
+  const { raft, repair } = damaged();
+  for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
+  repair.advance(raft, true);
+  persistAll(raft);
+  // The heartbeat matches the replica's own commit index, but more entries may have been committed with its lost
+  // acknowledgements.
+  const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
+  raft.step({ type: 'heartbeat', ...heartbeat });
+  assert.deepEqual([raft.leader, raft.commit, repair.advance(raft, true)], [2, 4, false]);
+});
+
+test("a commit index from an earlier term's leader does not complete the repair", () => {
+  const { raft, repair } = damaged();
+  for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
+  repair.advance(raft, true);
+  persistAll(raft);
+  repair.onMessage(append(6, 6, 6));
+  deliver(raft, repair, append(7, 6, 4));
+  assert.equal(repair.advance(raft, true), false);
+});
+
+test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
+  const peersNeeded = (known: boolean): number => {
+    const repair = new LogRepair({ ...DAMAGE, known }, initialQuorumOf(5));
+    for (let peer = 2; ; peer++) {
+      repair.onHello(hello(peer, 3));
+      if (repair.advance(damaged().raft, true)) return peer - 1;
+    }
+  };
+  assert.deepEqual([peersNeeded(true), peersNeeded(false)], [3, 4]);
+});
+
+test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
+  const recoveryQuorum = initialQuorumOf(3);
+  const repair = new LogRepair({ ...DAMAGE, known: true }, recoveryQuorum);
+  const { raft } = damaged();
+  // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
+  repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
+  assert.equal(repair.advance(raft, true), false);
+  assertGolden('waiting for replicas 4 and 5', repair.problem);
+  repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
+  assert.equal(repair.advance(raft, true), false);
+  repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
+  assert.equal(repair.advance(raft, true), true);
+  assert.equal(raft.term, 9);
+});

@@ -1,0 +1,158 @@
+// A harness for snapshot transfers: a leader's sender and its followers' receivers, with a network and disks that the
+// test controls.
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/multiraft/options.js';
+import { SnapshotReceiver } from '../../ts/multiraft/snapshot/receiver.js';
+import { SnapshotSender } from '../../ts/multiraft/snapshot/sender.js';
+import { SnapshotTraffic } from '../../ts/multiraft/snapshot/traffic.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { decodeSnapshotAck, decodeSnapshotChunk, decodeSnapshotOffer } from '../../ts/proto/snapshot-frames.js';
+import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import type { Network } from '../../ts/transport/network.js';
+import { emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
+
+export interface SentFrame {
+  readonly from: number;
+  readonly to: number;
+  readonly kind: number;
+  readonly head: Uint8Array;
+  readonly tail: Uint8Array;
+}
+
+/** Replica 1 is the leader in term 5, and the others are followers. */
+export class SnapshotHarness {
+  readonly time = new VirtualTime();
+  readonly clock = new ProcessClock(this.time);
+  readonly inFlight: SentFrame[] = [];
+  readonly allSent: SentFrame[] = []; // Every frame sent so far, including delivered ones.
+  readonly offered: number[] = [];
+  readonly failed: number[] = [];
+  readonly down = new Set<number>();
+  readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
+  readonly receivers = new Map<number, SnapshotReceiver>();
+  readonly disks = new Map<number, MemorySnapshotFiles>();
+  readonly limits: NodeLimits;
+  queuedBytes = 0;
+  snapshotRequests = 0;
+  commit = 0;
+  firstIndex = 1;
+  sender: SnapshotSender;
+  readonly traffic: SnapshotTraffic;
+  files: MemorySnapshotFiles;
+  readonly needingSnapshot = new Set<number>();
+
+  constructor(disk: SnapshotDisk, limits: Partial<NodeLimits> = {}, followers = [2]) {
+    this.limits = { ...DEFAULT_NODE_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
+    this.traffic = new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now());
+    this.files = new MemorySnapshotFiles(disk);
+    this.sender = this.startSender();
+    for (const id of followers) this.startReceiver(id, emptyDisk());
+  }
+
+  startSender(): SnapshotSender {
+    const harness = this;
+    this.files = new MemorySnapshotFiles(this.files.disk);
+    this.sender = new SnapshotSender({
+      group: 1,
+      raft: {
+        term: 5,
+        role: 'leader',
+        get firstIndex() {
+          return harness.firstIndex;
+        },
+        progress: () => [],
+        suffixStart: () => 42,
+        needsSnapshot: (id) => this.needingSnapshot.has(id),
+        offerSnapshot: (id) => this.offered.push(id) > 0,
+        onSnapshotFailed: (id) => this.failed.push(id),
+      },
+      confIndex: () => 0,
+      files: this.files,
+      network: this.network(1),
+      clock: this.clock,
+      random: () => 0,
+      logger: SILENT_LOGGER,
+      limits: this.limits,
+      snapshotTraffic: this.traffic,
+      requestSnapshot: () => this.snapshotRequests++,
+      requestNetworkFlush: () => undefined,
+    });
+    return this.sender;
+  }
+
+  startReceiver(id: number, disk: SnapshotDisk): SnapshotReceiver {
+    const harness = this;
+    const files = new MemorySnapshotFiles(disk);
+    const raft = {
+      term: 5,
+      leader: 1,
+      get commit() {
+        return harness.commit;
+      },
+      installing: false,
+      termAt: () => 0,
+    };
+    const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT_LOGGER };
+    const receiver = new SnapshotReceiver({
+      ...options,
+      snapshotTraffic: this.traffic,
+      requestNetworkFlush: () => undefined,
+    });
+    this.receivers.set(id, receiver);
+    this.disks.set(id, files);
+    return receiver;
+  }
+
+  requestSnapshotFor(id: number): void {
+    this.needingSnapshot.add(id);
+    this.sender.enqueue(id);
+  }
+
+  /**
+   * Completes disk operations and delivers frames until none is pending, or until `frames` frames have been delivered.
+   */
+  run(frames = 1_000): void {
+    let remaining = frames;
+    for (let busy = true; busy && remaining > 0; ) {
+      this.sender.advance();
+      busy = this.files.runCallbacks();
+      for (const files of this.disks.values()) busy = files.runCallbacks() || busy;
+      const frame = this.inFlight.shift();
+      if (frame === undefined) continue;
+      busy = true;
+      remaining -= 1;
+      this.deliver(frame);
+    }
+  }
+
+  deliver({ from, to, kind, head, tail }: SentFrame): void {
+    if (this.down.has(from) || this.down.has(to)) return;
+    if (kind === PEER_FRAME.snapshotAck) this.sender.onResponse(from, decodeSnapshotAck(head));
+    else if (kind === PEER_FRAME.snapshotOffer) this.receivers.get(to)?.onOffer(from, decodeSnapshotOffer(head));
+    else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
+  }
+
+  /** Returns the numbers of the chunks sent to `id`, starting at position `from` of `allSent`. */
+  chunksSentTo(id: number, from = 0): number[] {
+    return this.allSent
+      .slice(from)
+      .filter((sent) => sent.to === id && sent.kind === PEER_FRAME.snapshotChunk)
+      .map((sent) => decodeSnapshotChunk(sent.head).chunkIndex);
+  }
+
+  network(from: number): Network {
+    const network = {
+      send: (to: number, sealed: Uint8Array, tail: readonly Uint8Array[]) => {
+        if (this.down.has(to) || this.down.has(from) || this.queueFull.has(to)) return false;
+        const frame = Buffer.concat(tail);
+        const sent = { from, to, kind: sealed[12] ?? 0, head: sealed.subarray(PEER_PREFIX_BYTES), tail: frame };
+        this.inFlight.push(sent);
+        this.allSent.push(sent);
+        return true;
+      },
+      connected: (id: number) => !this.down.has(id),
+      queuedBytes: () => this.queuedBytes,
+    };
+    return network as unknown as Network;
+  }
+}

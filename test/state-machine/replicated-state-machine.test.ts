@@ -1,0 +1,139 @@
+// Tests the public API of `ReplicatedStateMachine` with real directories and sockets.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { type EraftError, ReplicatedStateMachine, Store } from '../../ts/index.js';
+import { COMMAND_BYTES_MAX } from '../../ts/state-machine/batch.js';
+import { goldenFile } from '../support/golden.js';
+import { goldenErrors } from '../support/messages.js';
+import { FAST_OPTIONS, Fixture, freeAddress } from './fixture.js';
+import { ListStateMachine, textOf } from './state-machines.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
+const STALE = { consistency: 'stale' } as const;
+
+class ThrowingStateMachine extends ListStateMachine {
+  override apply(commands: readonly Uint8Array[]): number[] {
+    const results = super.apply(commands);
+    if (commands.map(textOf).includes('poison')) throw new Error('ouch');
+    return results;
+  }
+}
+
+test('commands are applied in order, close() waits for them, and a reopen restores the snapshot and replays the journal', async () => {
+  await using fixture = new Fixture();
+  const replica = await fixture.open('a');
+  const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
+  const results = items.map((item, i) => replica.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
+  assert.deepEqual(await Promise.all(results), [...items.keys()]);
+  await replica.snapshot();
+  const bytes = Buffer.from('last');
+  const last = replica.propose(bytes);
+  bytes.fill(0);
+  await replica.close();
+  assert.equal(await last, items.length);
+  await assert.rejects(replica.propose('late'), { code: 'ERAFT_CLOSED', outcome: 'not-applied' });
+
+  const stateMachine = new ListStateMachine();
+  const reopened = await fixture.open('a', { stateMachine });
+  assert.deepEqual(await reopened.query(null), [...items, 'last']);
+  assert.deepEqual([stateMachine.restores, stateMachine.applied], [1, 1]);
+});
+
+test('a rejected call changes no state and does not affect other calls', async () => {
+  await using fixture = new Fixture();
+  const stateMachine = new ListStateMachine();
+  const replica = await fixture.open('a', { stateMachine });
+  await Promise.all([
+    replica.propose('a'),
+    assert.rejects(replica.propose(7 as never), TypeError),
+    assert.rejects(replica.propose(new Uint8Array(COMMAND_BYTES_MAX + 1)), { code: 'ERAFT_VALUE_TOO_LARGE' }),
+    assert.rejects(replica.propose('no', { signal: AbortSignal.abort() }), { outcome: 'not-applied' }),
+    replica.propose('b'),
+  ]);
+  assert.deepEqual(await replica.query(null, STALE), ['a', 'b']);
+  stateMachine.query = () => assert.fail('no such thing');
+  await assert.rejects(replica.query(null), /no such thing/);
+  assert.equal(await replica.propose('c'), 2);
+  await assert.rejects(fixture.open('b', { stateMachine }), goldenError('state machine used twice', TypeError));
+  await assert.rejects(
+    fixture.open('b', { stateMachine: ListStateMachine as never }),
+    goldenError('class as the state machine', TypeError),
+  );
+  await assert.rejects(
+    fixture.open('b', { snapshotAfterByte: 1 } as never),
+    goldenError('misspelled option', 'ERAFT_CONFIG', { mentions: ['snapshotAfterBytes'] }),
+  );
+});
+
+test('a leader whose apply() throws fails while the others continue, and rejoins after the bug is fixed', async () => {
+  await using fixture = new Fixture();
+  const { one, two, peers } = await fixture.openCluster({ 1: new ThrowingStateMachine() });
+  const failed = new Promise<EraftError>((resolve) => one.once('failed', resolve));
+  await assert.rejects(one.propose('poison'), { code: 'ERAFT_FAILED', outcome: 'unknown', message: /ouch/ });
+  assert.equal(((await failed).cause as EraftError).code, 'ERAFT_CANNOT_APPLY');
+  await assert.rejects(one.query(null, STALE), { code: 'ERAFT_FAILED' });
+  assert.equal(await two.propose('more'), 1);
+  await one.close();
+  const stillBuggy = fixture.open(1, { id: 1, peers, stateMachine: new ThrowingStateMachine() });
+  await assert.rejects(
+    stillBuggy.then((replica) => replica.ready().finally(() => replica.close())),
+    /ouch/,
+  );
+  assert.deepEqual(await (await fixture.open(1, { id: 1, peers })).query(null), ['poison', 'more']);
+});
+
+test('a joining node receives the state, replaces a member and can lead; unsafe recovery keeps its state', async () => {
+  await using fixture = new Fixture();
+  const { one, two, three, peers } = await fixture.openCluster();
+  for (const replica of [one, two, three]) {
+    await replica.propose(`from ${replica.id}`);
+    await replica.snapshot();
+  }
+  const listen = await freeAddress();
+  const four = await fixture.open(4, { listen, join: peers[2] });
+  await four.ready();
+  assert.deepEqual(await four.query(null, STALE), ['from 1', 'from 2', 'from 3']);
+  await two.cluster.replace(1, four.id);
+  await two.cluster.lead(four.id);
+  const nodes = await four.cluster.remove(3);
+  assert.deepEqual(
+    nodes.map(({ id, leader }) => `${id} ${leader}`),
+    ['2 false', '4 true'],
+  );
+  assert.equal(await two.propose('more'), 3);
+
+  await Promise.all([one, two, three, four].map((replica) => replica.close()));
+  await ReplicatedStateMachine.recover({ dir: fixture.dir(4), confirm: () => true });
+  assert.equal(await (await fixture.open(4, { listen })).propose('alone'), 4);
+});
+
+test('a store and a replicated state machine cannot join each other or open the same data directory', async () => {
+  await using fixture = new Fixture();
+  const [storeAddress, stateMachineAddress, listen] = [await freeAddress(), await freeAddress(), await freeAddress()];
+  const openStore = (name: string, extraOptions = {}) =>
+    Store.open({ dir: fixture.dir(name), ...FAST_OPTIONS, ...extraOptions });
+  await using store = await openStore('store', { listen: storeAddress });
+  const engine = await fixture.open('engine', { listen: stateMachineAddress });
+  await Promise.all([
+    assert.rejects(
+      fixture.open('x', { listen, join: storeAddress }),
+      goldenError('state machine joins a store', 'ERAFT_WRONG_CLUSTER'),
+    ),
+    assert.rejects(openStore('y', { listen, join: stateMachineAddress }), { code: 'ERAFT_WRONG_CLUSTER' }),
+  ]);
+  for (const node of [store, engine]) {
+    assert.equal((await node.cluster.nodes()).length, 1);
+    await node.close();
+  }
+  for (const extraOptions of [{}, { listen, join: storeAddress }]) {
+    await assert.rejects(
+      fixture.open('store', extraOptions),
+      goldenError('state machine opens the directory of a store', 'ERAFT_DATA_MISMATCH'),
+    );
+    await assert.rejects(
+      openStore('engine', extraOptions),
+      goldenError('store opens the directory of a state machine', 'ERAFT_DATA_MISMATCH'),
+    );
+  }
+});

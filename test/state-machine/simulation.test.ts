@@ -1,0 +1,99 @@
+// Tests the replicated state machine under simulated faults, and that `eraft/simulation` detects bugs in a state
+// machine.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  FAULTS,
+  type SeededRandom,
+  type SimulationCheck,
+  type SimulationReport,
+  simulate,
+} from '../../ts/simulation.js';
+import { ChecksumStateMachine, textOf } from './state-machines.js';
+
+const CORRECT_SETUP = {
+  stateMachine: () => new ChecksumStateMachine(),
+  command: (prng: SeededRandom) => String(prng.below(100)).padEnd(prng.below(300)),
+  query: () => undefined,
+};
+
+test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
+  const reports: SimulationReport[] = [];
+  for (const [seed, replicas] of [3, 3, 3, 3, 5, 1].entries())
+    reports.push(await simulate({ ...CORRECT_SETUP, seed, replicas }));
+  for (const fault of FAULTS)
+    assert.ok(
+      reports.some(({ faults }) => fault in faults),
+      fault,
+    );
+  for (const count of ['acknowledged', 'answered', 'snapshots', 'restores', 'transfers'] as const)
+    assert.ok(
+      reports.some((report) => report[count] > 0),
+      count,
+    );
+});
+
+test('the same seed gives the same run, even concurrently with other runs', async () => {
+  const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...CORRECT_SETUP, seed, durationMs: 4_000 })));
+  assert.deepEqual(a, b);
+  assert.notEqual(a?.trace, c?.trace);
+});
+
+const { apply } = ChecksumStateMachine.prototype;
+const BUGS: Record<
+  string,
+  [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]
+> = {
+  'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
+  'a query() that modifies the state': [
+    'determinism',
+    {
+      query() {
+        return this.sum++;
+      },
+    },
+  ],
+  'an apply() that throws': [
+    'threw',
+    {
+      apply(commands) {
+        return commands.some((c) => Number(textOf(c)) === 13) ? assert.fail() : apply.call(this, commands);
+      },
+    },
+  ],
+  'an apply() that ignores byteOffset': [
+    'determinism',
+    { apply: (commands) => commands.map(({ buffer }) => new Uint8Array(buffer)[0] ?? 0) },
+  ],
+  'an apply() that returns too few results': ['threw', { apply: () => [] }],
+  'a snapshot() that omits state': ['snapshot', { snapshot: () => [] }],
+  'a snapshot() that throws': ['snapshot', { snapshot: () => assert.fail() }],
+  'a concurrent snapshot that does not copy the state': ['snapshot', { concurrentSnapshot: true }],
+  'a restore() that ignores the snapshot': ['snapshot', { restore: async () => undefined }],
+  'a restore() that keeps the old state': [
+    'snapshot',
+    {
+      async restore(pieces) {
+        for await (const piece of pieces) this.sum ||= Number(textOf(piece));
+      },
+    },
+  ],
+};
+
+for (const [name, [check, bug]] of Object.entries(BUGS)) {
+  test(`the simulator detects ${name}`, async () => {
+    const stateMachine = () => Object.assign(new ChecksumStateMachine(), bug);
+    const run = simulate({ ...CORRECT_SETUP, stateMachine, seed: 1, durationMs: 5_000, faults: ['crash'] });
+    await assert.rejects(run, { name: 'SimulationFailure', check, seed: 1, message: /seed: 1/ });
+  });
+}
+
+test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), {
+    check: 'invariant',
+  });
+  const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (all) => all }), {
+    check: 'determinism',
+  });
+});

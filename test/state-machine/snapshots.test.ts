@@ -1,0 +1,135 @@
+// Tests snapshots of an application's state machine, concurrently with commands and failures.
+import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
+import { test } from 'node:test';
+import { LocalTransport } from '../../ts/client/local-transport.js';
+import { KvNode } from '../../ts/kv/kv-node.js';
+import { JournalStore } from '../../ts/state-machine/journal-store.js';
+import { packChunks, unpackPieces } from '../../ts/state-machine/snapshot-framing.js';
+import { fc } from '../support/fast-check.js';
+import { FAST_OPTIONS, Fixture, threePeers } from './fixture.js';
+import { createGate, ListStateMachine } from './state-machines.js';
+
+/** A state machine whose snapshot blocks until the test opens `resume`. */
+class SlowSnapshotStateMachine extends ListStateMachine {
+  readonly snapshotStarted = createGate();
+  readonly resume = createGate();
+  concurrentSnapshot = false;
+
+  override snapshot(): AsyncIterable<string> {
+    this.snapshotStarted.open();
+    return this.#yieldAfterResume(this.concurrentSnapshot ? [...this.items] : this.items);
+  }
+
+  async *#yieldAfterResume(items: string[]): AsyncGenerator<string> {
+    await this.resume.opened;
+    yield* items;
+  }
+}
+
+test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
+  const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
+    assert.deepEqual(
+      await Readable.from(
+        unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length),
+      ).toArray(),
+      pieces,
+    ),
+  );
+  await fc.assert(property);
+});
+
+test('commands are applied during a concurrent snapshot, and are not included in it', async () => {
+  await using fixture = new Fixture();
+  const slow = Object.assign(new SlowSnapshotStateMachine(), { concurrentSnapshot: true });
+  const replica = await fixture.open('a', { stateMachine: slow });
+  await replica.propose('before');
+  const snapshotDone = replica.snapshot();
+  await slow.snapshotStarted.opened;
+  await replica.propose('during');
+  slow.resume.open();
+  await snapshotDone;
+  await replica.close();
+  assert.deepEqual(await (await fixture.open('a')).query(null), ['before', 'during']);
+});
+
+test('a snapshot that newer snapshots have superseded is discarded, and its replica catches up', async () => {
+  await using fixture = new Fixture();
+  const slow = new SlowSnapshotStateMachine();
+  const { one, two } = await fixture.openCluster({ 2: slow });
+  await two.propose('a');
+  const superseded = assert.rejects(two.snapshot(), { code: 'ERAFT_SNAPSHOT_LOST' });
+  await slow.snapshotStarted.opened;
+  for (const item of 'bcde') {
+    await one.propose(item);
+    await one.snapshot();
+  }
+  await assert.rejects(two.query(null, { timeoutMs: 100 }), { retryable: true });
+  assert.deepEqual(await two.query(null, { consistency: 'stale' }), ['a']);
+  slow.resume.open();
+  await superseded;
+  assert.deepEqual(await two.query(null), [...'abcde']);
+});
+
+test('a snapshot that throws midway emits snapshotFailed and loses no commands', async () => {
+  await using fixture = new Fixture();
+  const stateMachine = new ListStateMachine();
+  stateMachine.snapshot = function* () {
+    yield 'x'.repeat(1_000_000);
+    throw new Error('ouch');
+  };
+  const replica = await fixture.open('a', { stateMachine, snapshotAfterBytes: 1 });
+  const failure = new Promise((resolve) => replica.once('snapshotFailed', resolve));
+  await replica.propose('a');
+  assert.match(String(await failure), /ouch/);
+  await replica.propose('b');
+  await replica.close();
+  const reopened = await fixture.open('a');
+  assert.deepEqual(await reopened.query(null), ['a', 'b']);
+  await reopened.snapshot();
+  await reopened.close();
+  assert.deepEqual(await (await fixture.open('a')).query(null), ['a', 'b']);
+});
+
+test('only the latest snapshot and the commands since the previous snapshot are kept', async () => {
+  await using fixture = new Fixture();
+  const replica = await fixture.open('a');
+  for (const item of 'abcde') {
+    await replica.propose(item);
+    await replica.snapshot();
+  }
+  await replica.close();
+  await using node = await KvNode.open({ dir: fixture.dir('a'), kind: 'engine', ...FAST_OPTIONS });
+  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...FAST_OPTIONS });
+  let keyPrefixes = '';
+  for await (const { key } of rows.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
+  assert.equal(keyPrefixes, 'chjjw');
+
+  const head = await rows.readHead('stale');
+  await rows.dropChunks(0, head.id + 1, 1);
+  await rows.readHead('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
+  await assert.rejects(
+    rows.chunks(head).next(),
+    { code: 'ERAFT_SNAPSHOT_LOST' },
+    'deleted chunks must not be read as an empty snapshot',
+  );
+});
+
+test('a journal append fails if its key would belong to another shard', async () => {
+  await using fixture = new Fixture();
+  await using node = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
+  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...FAST_OPTIONS });
+  assert.equal(await rows.add(new Uint8Array(1), {}), 1);
+  await rows.cluster.split('j\0');
+  await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
+  assert.equal(await rows.lastPosition({}), 1);
+});
+
+test('the members of a new cluster can be opened one at a time', async () => {
+  await using fixture = new Fixture();
+  const peers = await threePeers();
+  const first = await fixture.open(1, { id: 1, peers });
+  for (const id of [2, 3]) await fixture.open(id, { id, peers });
+  await first.propose('a');
+  assert.deepEqual(await first.query(null), ['a']);
+});

@@ -1,0 +1,79 @@
+// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response.
+import { createHash } from 'node:crypto';
+import { WebSocketProtocolError } from './message-reader.js';
+
+export const RESPONSE_BYTES_MAX = 16 * 1024;
+export const HEADERS_END = '\r\n\r\n';
+
+const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
+
+/** @param key - The Sec-WebSocket-Key: 16 random bytes in base64. */
+export function buildUpgradeRequest(address: string, path: string, key: string, token?: string): string {
+  const lines = [
+    `GET ${path} HTTP/1.1`,
+    `Host: ${address}`,
+    'Upgrade: websocket',
+    'Connection: Upgrade',
+    `Sec-WebSocket-Key: ${key}`,
+    'Sec-WebSocket-Version: 13',
+    ...(token === undefined ? [] : [`Authorization: Bearer ${token}`]),
+  ];
+  return lines.join('\r\n') + HEADERS_END;
+}
+
+/**
+ * The server rejected the upgrade with an HTTP error. The message is the response body if it is usable, and otherwise
+ * names the status.
+ */
+export class HandshakeRejectedError extends WebSocketProtocolError {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
+    super(1002, text === '' ? `the server responded with HTTP status ${status}` : text);
+    this.status = status;
+  }
+}
+
+/** Returns the body length of a response that rejects the upgrade, or 0 if the response accepts it. */
+export function rejectionBodyBytes(head: string): number {
+  if (/^HTTP\/1\.1 101/.test(head)) return 0;
+  return Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0);
+}
+
+/**
+ * @param head - The status line and the headers.
+ * @param body - The bytes after the headers, as text.
+ * @throws HandshakeRejectedError if the status is not 101, or WebSocketProtocolError if the response is not a valid
+ *   upgrade for `key`.
+ */
+export function validateUpgradeResponse(head: string, body: string, key: string): void {
+  const [status = '', ...lines] = head.split('\r\n');
+  const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
+  if (code === undefined) throw invalidHandshake('the response is not HTTP');
+  // A node gives its reason in one line of text. Drop any other body, such as a proxy's HTML error page.
+  if (code !== '101')
+    throw new HandshakeRejectedError(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
+  const headers = new Map<string, string>();
+  for (const line of lines) {
+    const colon = line.indexOf(':');
+    headers.set(line.slice(0, colon).toLowerCase(), line.slice(colon + 1).trim());
+  }
+  const upgrades = headers.get('upgrade')?.toLowerCase() === 'websocket';
+  const connection = headers
+    .get('connection')
+    ?.toLowerCase()
+    .split(/\s*,\s*/);
+  if (!upgrades || connection?.includes('upgrade') !== true)
+    throw invalidHandshake('the response does not upgrade to WebSocket');
+  const accept = createHash('sha1')
+    .update(key + ACCEPT_GUID)
+    .digest('base64');
+  if (headers.get('sec-websocket-accept') !== accept)
+    throw invalidHandshake('the Sec-WebSocket-Accept header is wrong');
+  if (headers.has('sec-websocket-extensions') || headers.has('sec-websocket-protocol'))
+    throw invalidHandshake('the server selected an extension or subprotocol that was not offered');
+}
+
+function invalidHandshake(reason: string): WebSocketProtocolError {
+  return new WebSocketProtocolError(1002, `the server is not an eraft node: ${reason}`);
+}

@@ -1,0 +1,208 @@
+// Direct connections to the leaders of the shards in use, in addition to the client's main connection.
+//
+// They are only an optimization. Every node forwards requests, so a request without a leader connection uses the main
+// one.
+import type { Clock, Random, Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { NumberMap } from '../../base/number-map.js';
+import { decodeError, decodeLeader, type Leader } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../../proto/frame.js';
+import { decodeReadSummary } from '../../proto/read-batch.js';
+import { Backoff } from '../backoff.js';
+import { isEndpoint } from './endpoints.js';
+import type { NodeSocket, SocketEvents } from './node-socket.js';
+
+export interface LeaderConnectionsOptions {
+  readonly clock: Clock;
+  readonly random: Random;
+  dial(address: string, events: SocketEvents): NodeSocket;
+  /** Delivers a frame, which is valid only during the call. */
+  onFrame(frame: Uint8Array): void;
+  /** Reports requests that will receive no response, and may or may not have reached the node. */
+  onLost(requests: readonly number[], reason: EraftError): void;
+}
+
+/** Leaders beyond this number are reached through the main connection. */
+const CONNECTIONS_MAX = 32;
+/** A connection that is unused for this long is closed. */
+const IDLE_MS = 30_000;
+/** The backoff also delays the first attempt, because many clients learn of a new leader at the same time. */
+const BACKOFF = { initialMs: 200, maxMs: 30_000 };
+
+const DIRECT_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
+
+export class LeaderConnections {
+  readonly #options: LeaderConnectionsOptions;
+  /** The last known leader of each group. */
+  readonly #leaders = new Map<number, Leader>();
+  /** The connections, by address. */
+  readonly #connections = new Map<string, LeaderConnection>();
+  /** The connection whose frame is being passed to `onFrame`, if any. */
+  #dispatching: LeaderConnection | undefined;
+
+  constructor(options: LeaderConnectionsOptions) {
+    this.#options = options;
+  }
+
+  /** Records the leader of a group. */
+  setShardLeader(group: number, leader: Leader): void {
+    if (isEndpoint(leader.address)) this.#leaders.set(group, leader);
+    else this.#leaders.delete(group);
+  }
+
+  /**
+   * Sends a write, watch or point read directly to its shard's leader. Requests that may use a read snapshot must use
+   * the main connection, whose node holds the snapshot.
+   *
+   * @param mainNodeId - The id of the node at the other end of the main connection.
+   * @returns False if the caller must send the frame over the main connection.
+   */
+  send(frame: Uint8Array, mainNodeId: number | undefined): boolean {
+    if (this.#leaders.size === 0) return false;
+    const { kind, group, request } = readFrameHeader(frame);
+    const leader = this.#leaders.get(group);
+    if (leader === undefined || leader.id === mainNodeId || !DIRECT_FRAME_KINDS.has(kind)) return false;
+    if (kind === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) return false;
+    return this.#connectionTo(leader.address)?.send(frame, request) ?? false;
+  }
+
+  /**
+   * Fails the connection whose frame is being dispatched.
+   *
+   * @returns False if that frame did not come from a leader connection.
+   */
+  fail(reason: EraftError): boolean {
+    this.#dispatching?.fail(reason);
+    return this.#dispatching !== undefined;
+  }
+
+  failAll(reason: EraftError): void {
+    for (const connection of this.#connections.values()) connection.fail(reason);
+  }
+
+  close(): void {
+    for (const connection of this.#connections.values()) connection.close();
+    this.#connections.clear();
+    this.#leaders.clear();
+  }
+
+  #connectionTo(address: string): LeaderConnection | undefined {
+    const existing = this.#connections.get(address);
+    if (existing !== undefined || this.#connections.size >= CONNECTIONS_MAX) return existing;
+    const deliver = (frame: Uint8Array, isLeader: boolean): void => {
+      if (!isLeader) this.#leaders.delete(readFrameHeader(frame).group); // A later leader hint replaces this stale entry.
+      this.#dispatching = connection;
+      try {
+        this.#options.onFrame(frame);
+      } finally {
+        this.#dispatching = undefined;
+      }
+    };
+    const connection = new LeaderConnection(address, this.#options, deliver, () => this.#connections.delete(address));
+    this.#connections.set(address, connection);
+    return connection;
+  }
+}
+
+/** @param isLeader - False if the node rejected the request because it does not lead the group. */
+type DeliverFrame = (frame: Uint8Array, isLeader: boolean) => void;
+
+/** A connection to one node. It is dialled on demand and closed when idle. */
+class LeaderConnection {
+  readonly #address: string;
+  readonly #options: LeaderConnectionsOptions;
+  readonly #deliver: DeliverFrame;
+  readonly #onIdle: () => void;
+  readonly #backoff: Backoff;
+  readonly #unanswered = new NumberMap<true>();
+  #socket: NodeSocket | undefined;
+  #wasUsed = true;
+  #timer: Timer | undefined;
+
+  constructor(address: string, options: LeaderConnectionsOptions, deliver: DeliverFrame, onIdle: () => void) {
+    this.#address = address;
+    this.#options = options;
+    this.#deliver = deliver;
+    this.#onIdle = onIdle;
+    this.#backoff = new Backoff(options.clock, options.random, BACKOFF);
+    this.#scheduleIdleCheck();
+  }
+
+  /**
+   * Sends the frame and returns true if the connection is ready. Otherwise returns false, and starts connecting if
+   * necessary.
+   */
+  send(frame: Uint8Array, request: number): boolean {
+    this.#wasUsed = true;
+    if (this.#backoff.isWaiting) return false;
+    if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
+    if (this.#socket?.welcome === undefined) return false;
+    this.#unanswered.add(request, true);
+    this.#socket.send(frame);
+    return true;
+  }
+
+  fail(reason: EraftError): void {
+    this.#socket?.fail(reason);
+  }
+
+  close(): void {
+    this.#timer?.cancel();
+    this.#backoff.cancel();
+    this.#socket?.close();
+  }
+
+  #dial(): void {
+    this.#socket = this.#options.dial(this.#address, {
+      onWelcome: () => undefined,
+      onFrame: (socket, frame) => {
+        try {
+          this.#onFrame(socket, frame);
+        } catch (error) {
+          if (!EraftError.is(error)) throw error;
+          socket.fail(error);
+        }
+      },
+      onClosed: (_, reason) => {
+        this.#socket = undefined;
+        const lost = this.#unanswered.entries().map(([request]) => request);
+        this.#unanswered.clear();
+        this.#options.onLost(lost, reason);
+      },
+    });
+  }
+
+  #onFrame(socket: NodeSocket, frame: Uint8Array): void {
+    if (isMetaLeaderFrame(frame)) {
+      // Only the main connection follows the meta group's leader. Here the frame matters only if this node was removed.
+      if (decodeLeader(frameBody(frame)).removed === true)
+        socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
+      return;
+    }
+    const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
+    const isLeader = code !== 'ERAFT_NOT_LEADER';
+    this.#deliver(frame, isLeader);
+    if (socket !== this.#socket) return; // Delivering the frame failed this connection.
+    this.#unanswered.remove(readFrameHeader(frame).request);
+    // After an error, use the main connection for a while; its node may have newer routing information.
+    if (code !== undefined && isLeader) this.#backoff.wait(() => undefined);
+  }
+
+  #scheduleIdleCheck(): void {
+    this.#timer = this.#options.clock.after(IDLE_MS, () => {
+      if (this.#wasUsed || this.#unanswered.size > 0) {
+        this.#wasUsed = false;
+        if (this.#socket !== undefined) this.#backoff.reset();
+        this.#scheduleIdleCheck();
+      } else {
+        this.close();
+        this.#onIdle();
+      }
+    });
+  }
+}
+
+/** Returns true if the frame announces the leader of the meta group. */
+function isMetaLeaderFrame(frame: Uint8Array): boolean {
+  return frame[0] === FRAME.leader && readFrameHeader(frame).group === META_GROUP;
+}

@@ -1,0 +1,409 @@
+// The network transport. It keeps one main WebSocket: to the meta group's leader if that is known, and otherwise to any
+// node. Additional connections go directly to shard leaders (leader-connections.ts). Every node forwards requests, so a leader
+// that the client cannot reach costs only an extra hop.
+//
+// A *round* is one attempt to connect to each known endpoint.
+//
+// | State                | Event                             | Action                                                  |
+// |----------------------|-----------------------------------|---------------------------------------------------------|
+// | disconnected         | start, or backoff elapsed         | dial the last known leader, else the next endpoint      |
+// | dialling             | handshake done                    | `onUp`                                                  |
+// | dialling             | failure                           | dial the next endpoint; back off after a full round     |
+// | connected            | failure                           | `onDown`; redial at once, or back off if this repeats   |
+// | connected            | another node is the leader        | also dial the leader, within `FOLLOW_JITTER_MS`         |
+// | connected            | `pinConnection`                   | do not dial the leader until unpinned                   |
+// | connected            | the node has no leader            | also dial the next endpoint, unless a leader appears    |
+// | connected + dialling | handshake done                    | close the old socket; `onDown`, then `onUp`             |
+// | connected + dialling | the new socket fails              | keep the old one; wait `FOLLOW_INTERVAL_MS` to retry    |
+// | disconnected         | all endpoints are another cluster | `onEnded`, if the client was ever connected             |
+// | disconnected         | some are, the others are down     | `onForeignCluster` after `FOREIGN_CLUSTER_MS`; continue |
+import type { Clock, Random, Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/connection-frames.js';
+import type { TlsContext } from '../../tls/tls.js';
+import { Backoff } from '../backoff.js';
+import type { ClientTransport, TransportEvents } from '../client-transport.js';
+import { isEndpoint } from './endpoints.js';
+import { LeaderConnections } from './leader-connections.js';
+import { type Dial, NodeSocket, type SocketEvents } from './node-socket.js';
+
+export interface NetworkTransportOptions {
+  /** At least one address, as host:port. */
+  readonly endpoints: readonly string[];
+  /** The expected cluster id. If empty, the id of the first node that responds is adopted. */
+  readonly cluster: string;
+  readonly name: string;
+  readonly connectTimeoutMs: number;
+  readonly silenceMs: number;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly dial: Dial;
+  readonly tls?: TlsContext | undefined;
+}
+
+/** Receives the connection changes from which `Client` derives its public state and events. */
+export interface ConnectionListener {
+  onConnected(welcome: Welcome, address: string): void;
+  onDisconnected(reason: EraftError): void;
+  /** An attempt to connect to `address` has failed. */
+  onConnectFailed(reason: EraftError, address: string): void;
+  onLeader(newLeader: Leader): void;
+  /** The client's cluster has been replaced by another one. No further events follow. */
+  onEnded(): void;
+  /** A full round has failed with errors that retrying cannot fix. */
+  onPermanentFailure(reason: EraftError): void;
+}
+
+/** A connection that lasts this long resets the reconnect backoff. */
+const STABLE_CONNECTION_MS = 1_000;
+
+/**
+ * How long to stay with a node that has no leader; jitter up to doubles it. An election normally finishes in this time,
+ * but a partitioned node never learns the result.
+ */
+const LEADERLESS_MS = 1_500;
+
+/** The minimum time between attempts to dial a leader. It limits flapping while nodes disagree about the leader. */
+const FOLLOW_INTERVAL_MS = 100;
+
+/**
+ * After a leader change, each client waits a random time up to this before it switches. The old node forwards requests
+ * in the meantime. A new leader is busiest right after its election, and thousands of simultaneous connections would
+ * stall it.
+ */
+const FOLLOW_JITTER_MS = 200;
+
+/**
+ * How long the cluster must be unreachable before an endpoint of another cluster is reported. A restart normally
+ * finishes sooner, so one misconfigured endpoint does not end watches at every short outage.
+ */
+const FOREIGN_CLUSTER_MS = 10_000;
+
+/** The maximum number of discovered addresses that are kept in addition to the configured ones. */
+const DISCOVERED_ENDPOINTS_MAX = 64;
+
+export class NetworkTransport implements ClientTransport {
+  readonly #options: NetworkTransportOptions;
+  readonly #listener: ConnectionListener;
+  readonly #backoff: Backoff;
+  #events: TransportEvents | undefined;
+  #stopWatchingTls: (() => void) | undefined;
+  #cluster: string;
+  /** The configured endpoints, followed by the discovered ones. */
+  #endpoints: readonly string[];
+  #current: NodeSocket | undefined;
+  readonly #leaderConnections: LeaderConnections;
+  #dialling: NodeSocket | undefined;
+  #leader: Leader | undefined;
+  /**
+   * The index of the next endpoint to dial. The two fields below count this round's attempts and its permanent
+   * failures.
+   */
+  #nextEndpointIndex: number;
+  #attempts = 0;
+  #permanentFailures = 0;
+  /** Set if a node rejected the credentials in this round. */
+  #authError: EraftError | undefined;
+  /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
+  readonly #foreignEndpoints = new Map<string, EraftError>();
+  #connectedAt = Number.NEGATIVE_INFINITY;
+  /** The time at which the last connection was lost. */
+  #disconnectedAt = Number.POSITIVE_INFINITY;
+  /** True if the previous connection lasted less than `STABLE_CONNECTION_MS`. */
+  #wasShortLived = false;
+  #followTimer: Timer | undefined;
+  /** The earliest time at which a leader may be dialled. */
+  #followNotBefore = Number.NEGATIVE_INFINITY;
+  /** The number of active `pinConnection` calls, from read snapshots and administrative requests. */
+  #pinCount = 0;
+  /** True if the connected node was removed from the cluster, and so cannot serve requests. */
+  #isNodeRemoved = false;
+  /** Runs while the connected node has no leader. */
+  #leaderlessTimer: Timer | undefined;
+
+  constructor(options: NetworkTransportOptions, listener: ConnectionListener) {
+    this.#options = options;
+    this.#listener = listener;
+    this.#cluster = options.cluster;
+    this.#endpoints = options.endpoints;
+    this.#nextEndpointIndex = Math.floor(options.random() * options.endpoints.length);
+    this.#backoff = new Backoff(options.clock, options.random, { initialMs: 50, maxMs: 2_000 });
+    this.#leaderConnections = new LeaderConnections({
+      ...options,
+      dial: (address, events) => this.#createSocket(address, events, FEATURE.direct),
+      onFrame: (frame) => this.#events?.onFrame(frame),
+      onLost: (requests, reason) => this.#events?.onRequestsLost(requests, reason),
+    });
+  }
+
+  open(events: TransportEvents): void {
+    this.#events = events;
+    this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
+      if (!caRemoved) return;
+      const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
+      this.#leaderConnections.failAll(reason);
+      this.#current?.fail(reason);
+    });
+    this.#dialNext();
+  }
+
+  send(frame: Uint8Array): void {
+    if (!this.#leaderConnections.send(frame, this.#current?.welcome?.node)) this.#current?.send(frame);
+  }
+
+  fail(reason: EraftError): void {
+    if (!this.#leaderConnections.fail(reason)) this.#current?.fail(reason);
+  }
+
+  setShardLeader(group: number, leader: Leader): void {
+    this.#leaderConnections.setShardLeader(group, leader);
+  }
+
+  updateEndpoints(endpoints: string, isComplete: boolean): void {
+    const configured = this.#options.endpoints;
+    const reported = endpoints.split(',').filter((address) => isEndpoint(address) && !configured.includes(address));
+    const previouslyKnown = isComplete ? [] : this.#endpoints.slice(configured.length);
+    this.#endpoints = [...configured, ...new Set([...reported, ...previouslyKnown].slice(0, DISCOVERED_ENDPOINTS_MAX))];
+  }
+
+  followLeader({ id, address, removed = false }: Leader): void {
+    const leader = { id, address };
+    if (removed) this.#isNodeRemoved = true;
+    this.#cancelLeaderlessTimer();
+    if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
+      const { clock, random } = this.#options;
+      if (this.#leader !== undefined)
+        this.#followNotBefore = Math.max(this.#followNotBefore, clock.now() + random() * FOLLOW_JITTER_MS);
+      this.#leader = leader;
+      this.#listener.onLeader(leader);
+    }
+    this.#switchToLeader();
+  }
+
+  pinConnection(): () => void {
+    this.#pinCount++;
+    return () => {
+      if (--this.#pinCount === 0) this.#switchToLeader();
+    };
+  }
+
+  reportNoLeader(): void {
+    if (this.#leaderlessTimer !== undefined || this.#endpoints.length < 2) return;
+    const { clock, random } = this.#options;
+    this.#leaderlessTimer = clock.after(LEADERLESS_MS * (1 + random()), () => {
+      this.#leaderlessTimer = undefined;
+      this.#tryAnotherNode();
+    });
+  }
+
+  close(): void {
+    this.#events = undefined;
+    this.#stopWatchingTls?.();
+    this.#backoff.cancel();
+    this.#cancelLeaderlessTimer();
+    this.#followTimer?.cancel();
+    this.#leaderConnections.close();
+    this.#dialling?.close();
+    this.#current?.close();
+    this.#dialling = undefined;
+    this.#current = undefined;
+  }
+
+  get #isPinned(): boolean {
+    return this.#pinCount > 0 && !this.#isNodeRemoved;
+  }
+
+  /** Dials the leader while connected to another node. */
+  #switchToLeader(): void {
+    const leader = this.#leader;
+    if (this.#isPinned) return;
+    if (this.#current === undefined || this.#dialling !== undefined || this.#followTimer !== undefined) return;
+    if (leader === undefined || leader.id === this.#current.welcome?.node || !isEndpoint(leader.address)) return;
+    const { clock } = this.#options;
+    const delayMs = this.#followNotBefore - clock.now();
+    if (delayMs > 0) {
+      this.#followTimer = clock.after(delayMs, () => {
+        this.#followTimer = undefined;
+        this.#switchToLeader();
+      });
+    } else {
+      this.#followNotBefore = clock.now() + FOLLOW_INTERVAL_MS;
+      this.#dial(leader.address);
+    }
+  }
+
+  /** Dials the next endpoint while connected to a node that has no leader. */
+  #tryAnotherNode(): void {
+    const currentAddress = this.#current?.address;
+    if (currentAddress === undefined) return;
+    if (this.#dialling === undefined) this.#dial(this.#nextEndpoint(currentAddress));
+    this.reportNoLeader(); // Repeat until some node reports a leader.
+  }
+
+  #cancelLeaderlessTimer(): void {
+    this.#leaderlessTimer?.cancel();
+    this.#leaderlessTimer = undefined;
+  }
+
+  /** Returns the next endpoint in round-robin order. Returns `avoid` only if there is no other. */
+  #nextEndpoint(avoid: string): string {
+    const endpoints = this.#endpoints;
+    if (endpoints[this.#nextEndpointIndex % endpoints.length] === avoid) this.#nextEndpointIndex++;
+    const address = endpoints[this.#nextEndpointIndex % endpoints.length];
+    if (address === undefined) throw new Error('the transport has no endpoints');
+    this.#nextEndpointIndex++;
+    return address;
+  }
+
+  /**
+   * Dials the last known leader or the next endpoint, while disconnected.
+   *
+   * @param lostAddress - The address of the connection that was just lost. Another endpoint is preferred.
+   */
+  #dialNext(lostAddress = ''): void {
+    if (this.#events === undefined || this.#current !== undefined || this.#dialling !== undefined) return;
+    const leader = this.#leader;
+    if (this.#attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {
+      this.#leader = undefined; // Try it only once: if it is unreachable, it may no longer be the leader.
+      this.#dial(leader.address);
+      return;
+    }
+    this.#attempts++;
+    this.#dial(this.#nextEndpoint(lostAddress));
+  }
+
+  #dial(address: string): void {
+    this.#dialling = this.#createSocket(address, {
+      onWelcome: (socket, welcome) => this.#onWelcome(socket, welcome),
+      onFrame: (socket, frame) => {
+        if (socket === this.#current) this.#events?.onFrame(frame);
+      },
+      onClosed: (socket, reason) => this.#onSocketClosed(socket, reason),
+    });
+  }
+
+  #createSocket(address: string, events: SocketEvents, features?: Features): NodeSocket {
+    const { clock, name, connectTimeoutMs, silenceMs, dial, tls } = this.#options;
+    return new NodeSocket(
+      { address, cluster: this.#cluster, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
+      events,
+    );
+  }
+
+  #onWelcome(socket: NodeSocket, welcome: Welcome): void {
+    const previousSocket = this.#current;
+    this.#dialling = undefined;
+    // A pinned connection is kept, unless its node has no leader: then no request could make progress there.
+    if (previousSocket !== undefined && this.#isPinned && this.#leaderlessTimer === undefined) {
+      socket.close();
+      return;
+    }
+    this.#current = socket;
+    this.#isNodeRemoved = false;
+    // Sessions and revisions are meaningless in another cluster, so accept only this cluster from now on.
+    this.#cluster = welcome.cluster;
+    this.#beginRound();
+    this.#connectedAt = this.#options.clock.now();
+    if (previousSocket !== undefined) {
+      previousSocket.close();
+      this.#events?.onDown(
+        new EraftError('ERAFT_UNAVAILABLE', `switched from ${previousSocket.address} to ${socket.address}`),
+      );
+    }
+    this.#listener.onConnected(welcome, socket.address);
+    this.#events?.onUp(welcome);
+  }
+
+  #onSocketClosed(socket: NodeSocket, reason: EraftError): void {
+    if (socket === this.#current) {
+      this.#current = undefined;
+      this.#disconnectedAt = this.#options.clock.now();
+      this.#cancelLeaderlessTimer();
+      this.#listener.onDisconnected(reason);
+      this.#events?.onDown(reason);
+      if (this.#leader?.address === socket.address) this.#leader = undefined;
+      this.#reconnect(socket.address);
+      return;
+    }
+    if (socket !== this.#dialling) return;
+    this.#dialling = undefined;
+    if (this.#current !== undefined) {
+      // Keep the current connection, unless the leader has changed again.
+      if (this.#leader?.address !== socket.address) this.#switchToLeader();
+      else if (this.#isNodeRemoved) this.reportNoLeader(); // A removed node may never report another leader, so search for one.
+      return;
+    }
+    if (isPermanentError(reason)) this.#permanentFailures++;
+    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#foreignEndpoints.set(socket.address, reason);
+    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
+    this.#listener.onConnectFailed(reason, socket.address);
+    this.#events?.onDown(reason);
+    const { endpoints } = this.#options;
+    if (this.#attempts < this.#endpoints.length) {
+      this.#dialNext();
+      return;
+    }
+    if (this.#authError !== undefined) this.#events?.onAuthFailed?.(this.#authError);
+    if (this.#authError !== undefined || this.#permanentFailures >= endpoints.length)
+      this.#listener.onPermanentFailure(this.#authError ?? reason);
+    const [foreignError] = this.#foreignEndpoints.values();
+    const isClusterReplaced = endpoints.every((address) => this.#foreignEndpoints.has(address));
+    this.#beginRound();
+    if (isClusterReplaced && this.#connectedAt > Number.NEGATIVE_INFINITY) {
+      this.#end(reason);
+      return;
+    }
+    if (foreignError !== undefined) this.#reportForeignCluster(foreignError);
+    this.#backoff.wait(() => this.#dialNext());
+  }
+
+  /**
+   * Handles a round that found another cluster and no node of the client's own, which may have been replaced or may
+   * only be down.
+   */
+  #reportForeignCluster(cause: EraftError): void {
+    this.#events?.onDown(cause); // This error is more informative than those of the unreachable endpoints.
+    if (this.#options.clock.now() - this.#disconnectedAt < FOREIGN_CLUSTER_MS) return;
+    const message =
+      `no node of this client's cluster has responded for ${FOREIGN_CLUSTER_MS / 1_000} s, and ${cause.message}. ` +
+      'If the cluster was restored or recreated, connect a new client. Otherwise, correct the endpoints';
+    this.#events?.onForeignCluster?.(new EraftError('ERAFT_WRONG_CLUSTER', message, { cause }));
+  }
+
+  #beginRound(): void {
+    this.#attempts = 0;
+    this.#permanentFailures = 0;
+    this.#authError = undefined;
+    this.#foreignEndpoints.clear();
+  }
+
+  /**
+   * Ends the transport because every endpoint belongs to another cluster, for example after a restore. The client's
+   * sessions, revisions and unconfirmed writes are meaningless there, so it must not continue silently.
+   */
+  #end(cause: EraftError): void {
+    const events = this.#events;
+    const message =
+      `cluster ${this.#cluster} was replaced: all endpoints now belong to a recreated or restored cluster. ` +
+      'Connect a new client to use it';
+    this.close();
+    this.#listener.onEnded();
+    events?.onEnded(new EraftError('ERAFT_WRONG_CLUSTER', message, { cause }));
+  }
+
+  /**
+   * Reconnects immediately, but backs off after two short-lived connections in a row. This avoids a tight loop with
+   * nodes that accept a connection and then drop it.
+   */
+  #reconnect(lostAddress: string): void {
+    const wasStable = this.#options.clock.now() - this.#connectedAt >= STABLE_CONNECTION_MS;
+    if (wasStable) this.#backoff.reset();
+    if (wasStable || !this.#wasShortLived) this.#dialNext(lostAddress);
+    else this.#backoff.wait(() => this.#dialNext(lostAddress));
+    this.#wasShortLived = !wasStable;
+  }
+}
+
+function isPermanentError({ code }: EraftError): boolean {
+  return ['ERAFT_WRONG_CLUSTER', 'ERAFT_VERSION', 'ERAFT_CONFIG', 'ERAFT_TLS', 'ERAFT_UNAUTHENTICATED'].includes(code);
+}

@@ -1,0 +1,224 @@
+// One WebSocket connection to one node, including the eraft handshake (hello and welcome) and liveness checks.
+import type { Clock, Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { type TokenSource, validateToken } from '../../base/token.js';
+import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
+import { malformed } from '../../proto/table-reader.js';
+import { describeTlsError } from '../../tls/error-messages.js';
+import type { TlsContext } from '../../tls/tls.js';
+import { SOCKET_PATH } from './endpoints.js';
+import { HandshakeRejectedError } from './handshake.js';
+import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
+
+/** A message-oriented connection: a WebSocket, or a simulated one in tests. */
+export interface MessageSocket {
+  send(payload: Uint8Array): void;
+  ping(): void;
+  close(): void;
+  terminate(): void;
+}
+
+export type Dial = (options: WebSocketOptions, events: WebSocketEvents) => MessageSocket;
+
+export const dialWebSocket: Dial = (options, events) => new WebSocketClient(options, events);
+
+/**
+ * Wraps `dial` so that each connection uses the current token. If reading the token fails later, the last valid token
+ * is used. Throws if the first read fails.
+ */
+export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
+  if (source === undefined) return dial;
+  const readToken = (): string => validateToken(typeof source === 'function' ? source() : source, 'token');
+  let token = readToken();
+  return (options, events) => {
+    try {
+      token = readToken();
+    } catch {
+      // Keep the previous token. Its file may be in the middle of being replaced.
+    }
+    return dial({ ...options, token }, events);
+  };
+}
+
+export interface SocketOptions {
+  /** The node's address, as host:port. */
+  readonly address: string;
+  /** The expected cluster id. If empty, any cluster is accepted. */
+  readonly cluster: string;
+  /** The client's name, for the node's log. */
+  readonly name: string;
+  /** The time allowed for connecting, up to the node's welcome frame. */
+  readonly connectTimeoutMs: number;
+  /** The node is pinged after this long without traffic, and disconnected if the same time passes again. */
+  readonly silenceMs: number;
+  readonly clock: Clock;
+  readonly dial: Dial;
+  readonly tls?: TlsContext | undefined;
+  /** The optional protocol features to request. Default: none. */
+  readonly features?: Features | undefined;
+}
+
+export interface SocketEvents {
+  onWelcome(socket: NodeSocket, response: Welcome): void;
+  /** Delivers a frame that arrived after the handshake. It is valid only during the call. */
+  onFrame(socket: NodeSocket, bytes: Uint8Array): void;
+  /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
+  onClosed(socket: NodeSocket, reason: EraftError): void;
+}
+
+export class NodeSocket {
+  readonly address: string;
+  readonly #options: SocketOptions;
+  readonly #events: SocketEvents;
+  readonly #socket: MessageSocket;
+  #welcome: Welcome | undefined;
+  #isClosed = false;
+  #timer: Timer | undefined;
+  #hasReceived = false;
+  #isPingPending = false;
+
+  constructor(options: SocketOptions, events: SocketEvents) {
+    this.address = options.address;
+    this.#options = options;
+    this.#events = events;
+    this.#socket = this.#dial();
+    this.#timer = options.clock.after(options.connectTimeoutMs, () => {
+      this.#end(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
+    });
+  }
+
+  /** The node's handshake response. Undefined until the handshake is complete. */
+  get welcome(): Welcome | undefined {
+    return this.#welcome;
+  }
+
+  send(frame: Uint8Array): void {
+    this.#socket.send(frame);
+  }
+
+  /** Closes the connection without emitting an event. */
+  close(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#timer?.cancel();
+    this.#closeSocket();
+  }
+
+  /** Closes the connection because of an error, and reports it through `onClosed`. */
+  fail(reason: EraftError): void {
+    this.#end(reason);
+  }
+
+  #dial(): MessageSocket {
+    const { address, cluster, name, dial, tls, features = 0n } = this.#options;
+    return dial(
+      { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.clientFrameBytesMax },
+      {
+        onOpen: () => {
+          const versions = { versionMin: PROTOCOL_VERSION_MIN, versionMax: PROTOCOL_VERSION_MAX };
+          this.send(encodeHello({ ...versions, features, cluster, client: name }));
+        },
+        onMessage: (payload, binary) => this.#onMessage(payload, binary),
+        onActivity: () => {
+          this.#hasReceived = true;
+        },
+        onClosed: (reason, cause) => this.#end(connectionError(address, reason, cause)),
+      },
+    );
+  }
+
+  #onMessage(data: Uint8Array, isBinary: boolean): void {
+    if (this.#isClosed) return;
+    this.#hasReceived = true;
+    if (!isBinary) {
+      this.#end(malformed('text message instead of a binary frame'));
+      return;
+    }
+    if (this.#welcome !== undefined) {
+      this.#events.onFrame(this, data);
+      return;
+    }
+    try {
+      this.#handleWelcome(data);
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      this.#end(error);
+    }
+  }
+
+  #handleWelcome(frame: Uint8Array): void {
+    const { kind } = readFrameHeader(frame);
+    if (kind === FRAME.error) throw decodeError(frameBody(frame));
+    if (kind !== FRAME.welcome) throw malformed(`frame of kind ${kind} before the handshake completed`);
+    const welcome = decodeWelcome(frameBody(frame));
+    validateWelcome(welcome, this.#options);
+    this.#welcome = welcome;
+    this.#timer?.cancel();
+    this.#scheduleLivenessCheck();
+    this.#events.onWelcome(this, welcome);
+  }
+
+  /**
+   * Detects a node that stopped responding without closing the connection, as after a machine failure, a process pause
+   * or a network partition.
+   */
+  #scheduleLivenessCheck(): void {
+    this.#hasReceived = false;
+    this.#timer = this.#options.clock.after(this.#options.silenceMs, () => {
+      if (this.#isClosed) return;
+      if (this.#hasReceived) this.#isPingPending = false;
+      else if (this.#isPingPending) {
+        this.#end(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
+        return;
+      } else {
+        this.#isPingPending = true;
+        this.#socket.ping();
+      }
+      this.#scheduleLivenessCheck();
+    });
+  }
+
+  #end(reason: EraftError): void {
+    if (this.#isClosed) return;
+    this.close();
+    this.#events.onClosed(this, reason);
+  }
+
+  #closeSocket(): void {
+    if (this.#welcome !== undefined && !this.#isPingPending) this.#socket.close();
+    else this.#socket.terminate();
+  }
+}
+
+/**
+ * Maps a connection failure to an error. HTTP 401 and 403 map to non-retryable codes, because the node would reject the
+ * same client again.
+ */
+function connectionError(address: string, reason: string, cause?: unknown): EraftError {
+  if (cause instanceof HandshakeRejectedError && cause.status === 401)
+    return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
+  const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
+  if (describeTlsError(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
+    return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
+  return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });
+}
+
+/** @throws ERAFT_VERSION, ERAFT_WRONG_CLUSTER or ERAFT_BAD_REQUEST if the client cannot use this node. */
+function validateWelcome(welcome: Welcome, options: SocketOptions): void {
+  const { version, cluster } = welcome;
+  if (version < PROTOCOL_VERSION_MIN || version > PROTOCOL_VERSION_MAX) {
+    const range = `${PROTOCOL_VERSION_MIN} to ${PROTOCOL_VERSION_MAX}`;
+    throw new EraftError(
+      'ERAFT_VERSION',
+      `${options.address} uses protocol version ${version}, but this client supports ${range}: update the older side`,
+    );
+  }
+  if (options.cluster !== '' && cluster !== options.cluster) {
+    const message = `${options.address} belongs to another cluster: ${cluster} instead of ${options.cluster}`;
+    throw new EraftError('ERAFT_WRONG_CLUSTER', message);
+  }
+  const limits = [welcome.keyBytesMax, welcome.valueBytesMax, welcome.batchCommandsMax, welcome.inflightBatchesMax];
+  if (limits.includes(0)) throw malformed('handshake response with a limit of 0');
+}

@@ -1,0 +1,305 @@
+// A minimal WebSocket client (RFC 6455), optimized for many small messages. It supports no extensions, subprotocols,
+// redirects or proxies.
+//
+// Sending: messages are copied into a reusable buffer, which is flushed in one write on the next tick. The caller may
+// modify its bytes as soon as send() returns, even if the connection is slow.
+//
+// Receiving: the socket reads into one long-lived buffer, and messages are delivered as views of it. message-reader.ts
+// validates the server's frames.
+//
+// The masking key is zero, so payloads are sent unchanged. Masking protects proxies from scripts in browsers, which
+// does not apply here, and it would cost an extra pass over the data.
+import { randomBytes } from 'node:crypto';
+import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
+import { describeNetworkError } from '../../base/network-errors.js';
+import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
+import { describeTlsError } from '../../tls/error-messages.js';
+import type { TlsContext } from '../../tls/tls.js';
+import {
+  buildUpgradeRequest,
+  HEADERS_END,
+  RESPONSE_BYTES_MAX,
+  rejectionBodyBytes,
+  validateUpgradeResponse,
+} from './handshake.js';
+import { MessageReader, type MessageSink, OPCODE, WebSocketProtocolError } from './message-reader.js';
+
+export interface WebSocketEvents {
+  /** The handshake is complete, and messages may be sent. */
+  onOpen(): void;
+  /** Delivers a message. `payload` is valid only during the call. */
+  onMessage(payload: Uint8Array, binary: boolean): void;
+  /** A ping or pong was received. */
+  onActivity(): void;
+  /**
+   * Reports that the connection has ended. Called at most once, as the last event, and not after `close` or
+   * `terminate`.
+   */
+  onClosed(reason: string, cause?: unknown): void;
+}
+
+export interface WebSocketOptions {
+  /** The server's address as host:port, in the format that `parseEndpoints` accepts. */
+  readonly address: string;
+  readonly token?: string | undefined;
+  readonly path: string;
+  /** The maximum size of a received message. */
+  readonly messageBytesMax: number;
+  readonly tls?: TlsContext | undefined;
+}
+
+/** The size of the buffer in which the messages of one tick are combined into one write. */
+const SEND_BUFFER_BYTES = 64 * 1024;
+const HEADER_BYTES_MAX = 14;
+const FINAL = 0x80;
+const MASKED = 0x80;
+const EMPTY = Buffer.alloc(0);
+
+/** Pings are not answered while more than this many bytes are queued in the socket. */
+const QUEUED_BYTES_MAX = 64 * 1024;
+
+/** How long to wait for the server to close its side before the socket is destroyed. */
+const CLOSE_TIMEOUT_MS = 250;
+const CLOSE_NORMAL = 1000;
+
+type State = 'dialling' | 'open' | 'closed';
+
+export class WebSocketClient implements MessageSink {
+  readonly #events: WebSocketEvents;
+  readonly #socket: Socket;
+  readonly #isEncrypted: boolean;
+  readonly #reader: MessageReader;
+  readonly #key = randomBytes(16).toString('base64');
+  #state: State = 'dialling';
+  /** The bytes of the handshake response that have arrived so far. */
+  #handshakeResponse = EMPTY;
+  #sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
+  #sendBufferBytes = 0;
+  #isFlushScheduled = false;
+  /** True once `onClosed` has been emitted, or the owner has closed the connection. */
+  #suppressEvents = false;
+
+  constructor(options: WebSocketOptions, events: WebSocketEvents) {
+    this.#events = events;
+    this.#reader = new MessageReader(options.messageBytesMax, this);
+    const { address, path, tls } = options;
+    this.#isEncrypted = tls !== undefined;
+    const colon = address.lastIndexOf(':');
+    const target: TcpSocketConnectOpts & { host: string } = {
+      host: address.slice(0, colon).replace(/^\[|\]$/g, ''),
+      port: Number(address.slice(colon + 1)),
+      noDelay: true,
+      onread: {
+        buffer: () => this.#reader.freeSpace(),
+        callback: (bytes, buffer) => {
+          this.#onData(bytes, buffer);
+          return true;
+        },
+      },
+    };
+    this.#socket = tls?.connect(target) ?? connect(target);
+    // Pending calls keep the process alive, so the socket must not. For a host name with several addresses, each
+    // attempt creates a new handle, which has to be unref'd again.
+    for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
+    this.#socket.unref();
+    const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
+    this.#socket.on(readyEvent, () =>
+      this.#socket.write(buildUpgradeRequest(address, path, this.#key, options.token), 'latin1'),
+    );
+    this.#socket.on('error', (error) =>
+      this.#reportClosed(describeTlsError(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
+    );
+    this.#socket.on('close', () => this.#reportClosed(this.#earlyCloseHint() ?? 'the connection was closed'));
+  }
+
+  /**
+   * Suggests a cause if the server closed the connection during the handshake. It is only a guess: a server that is
+   * shutting down or at its connection limit behaves the same way.
+   */
+  #earlyCloseHint(error?: NodeJS.ErrnoException): string | undefined {
+    if (this.#state !== 'dialling' || (error !== undefined && error.code !== 'ECONNRESET')) return undefined;
+    const guess = this.#isEncrypted ? 'the server does not use TLS' : 'this port requires TLS';
+    return `the connection was closed before the handshake completed; perhaps ${guess}, or this is not a client port`;
+  }
+
+  /** Copies a message into the send buffer, which is flushed on the next tick. */
+  send(payload: Uint8Array): void {
+    if (this.#state === 'open') this.#writeFrame(OPCODE.binary, payload);
+  }
+
+  ping(): void {
+    if (this.#state === 'open') this.#writeFrame(OPCODE.ping, EMPTY);
+  }
+
+  /** Sends a close frame and closes the connection. */
+  close(): void {
+    this.#suppressEvents = true;
+    if (this.#state === 'open') this.#startClose(CLOSE_NORMAL);
+    else if (this.#state === 'dialling') this.terminate();
+  }
+
+  /** Destroys the socket without sending a close frame. */
+  terminate(): void {
+    this.#suppressEvents = true;
+    this.#markClosed();
+    this.#socket.destroy();
+  }
+
+  // Receiving.
+
+  #onData(bytes: number, buffer: Uint8Array): void {
+    try {
+      if (this.#state === 'open') this.#reader.onReceived(bytes);
+      else if (this.#state === 'dialling') this.#onHandshakeData(buffer.subarray(0, bytes));
+    } catch (error) {
+      if (!(error instanceof WebSocketProtocolError)) throw error;
+      if (this.#state === 'open') this.#startClose(error.code);
+      this.#reportClosed(error.message, error);
+    }
+  }
+
+  #onHandshakeData(bytes: Uint8Array): void {
+    const response = Buffer.concat([this.#handshakeResponse, bytes]);
+    const end = response.indexOf(HEADERS_END);
+    if (end < 0 && response.length < RESPONSE_BYTES_MAX) {
+      this.#handshakeResponse = response;
+      return;
+    }
+    const head = response.toString('latin1', 0, Math.max(end, 0));
+    const bodyOffset = end + HEADERS_END.length;
+    if (response.length < Math.min(bodyOffset + rejectionBodyBytes(head), RESPONSE_BYTES_MAX)) {
+      this.#handshakeResponse = response; // Wait for the rest of the body, which explains the rejection.
+      return;
+    }
+    validateUpgradeResponse(head, response.toString('utf8', bodyOffset), this.#key);
+    this.#handshakeResponse = EMPTY;
+    this.#state = 'open';
+    this.#events.onOpen();
+    this.#reader.push(response.subarray(bodyOffset));
+  }
+
+  /** Implements `MessageSink`. */
+  onMessage(payload: Uint8Array, binary: boolean): void {
+    this.#events.onMessage(payload, binary);
+  }
+
+  /** Implements `MessageSink`. */
+  onControlFrame(opcode: number, payload: Uint8Array): void {
+    if (opcode === OPCODE.ping) this.#pong(payload);
+    this.#events.onActivity();
+  }
+
+  /** Implements `MessageSink`. */
+  onCloseFrame(code: number | undefined): void {
+    this.#startClose(code ?? CLOSE_NORMAL);
+    this.#reportClosed(`the connection was closed (${code ?? 'without a code'})`);
+  }
+
+  /**
+   * Answers a ping, unless the server is not reading. Otherwise a flood of pings could exhaust memory; the queued data
+   * shows liveness just as well.
+   */
+  #pong(payload: Uint8Array): void {
+    if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#writeFrame(OPCODE.pong, payload);
+  }
+
+  // Sending.
+
+  #writeFrame(opcode: number, payload: Uint8Array): void {
+    const bytes = payload.length;
+    if (this.#sendBufferBytes + HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) this.#flush();
+    if (HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) {
+      const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + bytes);
+      const offset = writeHeader(frame, 0, opcode, bytes);
+      frame.set(payload, offset);
+      this.#socket.write(frame.subarray(0, offset + bytes));
+      return;
+    }
+    this.#sendBufferBytes = writeHeader(this.#sendBuffer, this.#sendBufferBytes, opcode, bytes);
+    this.#sendBuffer.set(payload, this.#sendBufferBytes);
+    this.#sendBufferBytes += bytes;
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
+    nextTick(this.#scheduledFlush);
+  }
+
+  readonly #scheduledFlush = (): void => {
+    this.#isFlushScheduled = false;
+    if (this.#state === 'open') this.#flush();
+  };
+
+  /**
+   * Writes the send buffer to the socket.
+   *
+   * Claim:   the buffer is not overwritten before the kernel has consumed its bytes.
+   * Why:     the buffer is reused only if the write completed synchronously, which an empty socket queue shows.
+   *          Otherwise the socket keeps it and a new one is allocated. Writes with TLS or behind queued data never
+   *          complete synchronously, so they get a copy, which is cheaper than a new buffer each time.
+   */
+  #flush(): void {
+    if (this.#sendBufferBytes === 0) return;
+    const socket = this.#socket;
+    if (socket.writableLength > 0 || this.#isEncrypted) {
+      socket.write(this.#drainToCopy());
+      return;
+    }
+    socket.write(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
+    this.#sendBufferBytes = 0;
+    if (socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
+  }
+
+  #drainToCopy(): Buffer {
+    const copy = Buffer.from(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
+    this.#sendBufferBytes = 0;
+    return copy;
+  }
+
+  // Closing.
+
+  #startClose(code: number): void {
+    this.#writeFrame(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
+    this.#flush();
+    this.#markClosed();
+    this.#socket.end();
+    const timer = setTimeout(() => this.#socket.destroy(), CLOSE_TIMEOUT_MS).unref();
+    this.#socket.once('close', () => clearTimeout(timer));
+  }
+
+  #markClosed(): void {
+    this.#state = 'closed';
+    this.#reader.stop();
+  }
+
+  #reportClosed(reason: string, cause?: unknown): void {
+    this.#markClosed();
+    if (this.#suppressEvents) return;
+    this.#suppressEvents = true;
+    this.#events.onClosed(reason, cause);
+  }
+}
+
+/** Writes a frame header at `start`, and returns the offset after it. */
+function writeHeader(out: Uint8Array, start: number, opcode: number, bytes: number): number {
+  let offset = start;
+  out[offset++] = FINAL | opcode;
+  if (bytes < 126) {
+    out[offset++] = MASKED | bytes;
+  } else if (bytes < 0x1_0000) {
+    out[offset++] = MASKED | 126;
+    out[offset++] = bytes >>> 8;
+    out[offset++] = bytes;
+  } else {
+    out[offset++] = MASKED | 127;
+    out.fill(0, offset, offset + 4); // The high 32 bits of the length are always zero.
+    offset += 4;
+    out[offset++] = bytes >>> 24;
+    out[offset++] = bytes >>> 16;
+    out[offset++] = bytes >>> 8;
+    out[offset++] = bytes;
+  }
+  out[offset++] = 0; // The masking key.
+  out[offset++] = 0;
+  out[offset++] = 0;
+  out[offset++] = 0;
+  return offset;
+}

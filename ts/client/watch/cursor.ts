@@ -1,0 +1,100 @@
+// Watch cursors. A cursor holds one position in the change log of each shard that the watch covers.
+//
+// In the text form, the fields after `end` are repeated for each shard, and keys are in base64url:
+//
+// ```text
+// cluster ~ end ~ group . position . first . unsent ~ …
+// ```
+import { compareBytes, equalBytes } from '../../base/bytes.js';
+import { UINT32_MAX } from '../../base/limits.js';
+import type { ChangeLogPosition } from '../../proto/change-frames.js';
+import { SMALLEST_KEY } from '../../proto/command-batch.js';
+import type { Range } from '../range.js';
+
+/** The key range and change-log position of a watch within one shard. */
+export interface ShardCursor extends ChangeLogPosition, Range {
+  /**
+   * The key at which the initial scan of existing keys continues. Empty if that scan is complete or was not requested.
+   */
+  readonly nextUnsentKey: Uint8Array;
+}
+
+const EMPTY = new Uint8Array(0);
+const SHARD_CURSOR_PATTERN = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
+
+/** Returns the smallest valid key of a range. An unbounded range starts with the empty key, which is not valid. */
+export function firstKeyOf({ first }: Range): Uint8Array {
+  return first.length > 0 ? first : SMALLEST_KEY;
+}
+
+/** Applies a shard split to a cursor: keys from `key` upward continue at the start of the change log of `group`. */
+export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, group: number): ShardCursor[] {
+  const { first, end, nextUnsentKey } = shardCursor;
+  if (end.length > 0 && compareBytes(end, key) <= 0) return [shardCursor];
+  if (compareBytes(key, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
+  const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, key) < 0;
+  return [
+    { ...shardCursor, end: key, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : EMPTY },
+    { ...shardCursor, group, position: 0, first: key, nextUnsentKey: isScanInLowerHalf ? key : nextUnsentKey },
+  ];
+}
+
+/** @param shardCursors - Must be in ascending key order, without gaps. */
+export function encodeCursor(shardCursors: readonly ShardCursor[]): string {
+  const toBase64Url = (key: Uint8Array): string => Buffer.from(key).toString('base64url');
+  const { cluster = '', end = EMPTY } = shardCursors.at(-1) ?? {};
+  const segments = shardCursors.map(({ group, position, first, nextUnsentKey }) =>
+    [group, position, toBase64Url(first), toBase64Url(nextUnsentKey)].join('.'),
+  );
+  return [cluster, toBase64Url(end), ...segments].join('~');
+}
+
+/** Returns the number of shards in an encoded cursor. */
+export function countCursorShards(cursor: string): number {
+  return cursor.split('~').length - 2;
+}
+
+/**
+ * Parses a cursor, and checks that it covers exactly `range`.
+ *
+ * @throws TypeError if it is malformed, or RangeError if it belongs to another range.
+ */
+export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
+  const invalidCursor = (): TypeError =>
+    new TypeError('invalid cursor: pass an unmodified cursor string from a watch batch');
+  const fromBase64Url = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));
+  const [cluster = '', encodedEnd, ...segments] = typeof cursor === 'string' ? cursor.split('~') : [];
+  if (!/^[\da-f]{32}$/.test(cluster) || segments.length === 0) throw invalidCursor();
+  const fields = segments.map((text) => SHARD_CURSOR_PATTERN.exec(text));
+  const shardCursors = fields.map((match, i) => {
+    const [group, position] = [Number(match?.[1]), Number(match?.[2])];
+    if (match === null || group > UINT32_MAX) throw invalidCursor();
+    return {
+      cluster,
+      group,
+      position,
+      first: fromBase64Url(match[3]),
+      end: fromBase64Url(fields[i + 1]?.[3] ?? encodedEnd),
+      nextUnsentKey: fromBase64Url(match[4]),
+    };
+  });
+  const isAscending =
+    shardCursors.length === 1 ||
+    shardCursors.every(
+      ({ first, end }, i) => compareBytes(first, end) < 0 || (end.length === 0 && i === shardCursors.length - 1),
+    );
+  if (
+    !isAscending ||
+    !shardCursors.every(isScanKeyInRange) ||
+    new Set(shardCursors.map(({ group }) => group)).size < shardCursors.length
+  )
+    throw invalidCursor();
+  if (!equalBytes(shardCursors[0]?.first ?? EMPTY, range.first) || !equalBytes(fromBase64Url(encodedEnd), range.end))
+    throw new RangeError('the cursor belongs to a watch of different keys: pass the same key, prefix or range');
+  return shardCursors;
+}
+
+function isScanKeyInRange({ first, end, nextUnsentKey }: ShardCursor): boolean {
+  if (nextUnsentKey.length === 0 || equalBytes(nextUnsentKey, first)) return true;
+  return compareBytes(first, nextUnsentKey) < 0 && (end.length === 0 || compareBytes(nextUnsentKey, end) <= 0);
+}

@@ -1,0 +1,238 @@
+// Long-polls the change logs of all shards that overlap a watched range.
+//
+// SAFETY: every change is delivered once, and the changes of one key are delivered in order.
+// Claim:   this holds whichever replicas respond, and whichever messages are lost.
+// Why:     each shard cursor has one request in flight, which carries its position, and only the response advances it.
+//          A change log is identical on all replicas. A key belongs to one shard cursor, and moves to another only at
+//          the split's position in the log, after all earlier changes were delivered.
+// Assumes: a replica rejects a position if any later change has been discarded (native/core/src/store/change_log.rs).
+// Tested:  test/scenarios/watch.test.ts
+import { EraftError } from '../../base/errors.js';
+import { KiB } from '../../base/limits.js';
+import { CHANGE } from '../../proto/change-frames.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import { createCommand } from '../options.js';
+import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
+import {
+  type ChangePage,
+  fetchChanges,
+  isTransientError,
+  type RawChange,
+  sleepWithJitter,
+  submitCommand,
+  type WatchDeps,
+} from './change-log.js';
+import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
+
+/** How long a request waits for a change. Jitter up to doubles it. */
+const POLL_TIMEOUT_MS = 10_000;
+/**
+ * The timeout for a watch that has just started. A node expires long polls only once per second, so it must be longer
+ * than that.
+ */
+const POLL_TIMEOUT_MS_MIN = 2_000;
+const RETRY_DELAY_MS = 10;
+/** The page size budget, which is divided among the shards of a watch; and the minimum for one shard. */
+const TOTAL_PAGE_BYTES = 512 * KiB;
+const PAGE_BYTES_MIN = 8 * KiB;
+const EMPTY = new Uint8Array(0);
+
+export interface WatchStep {
+  readonly changes: readonly RawChange[];
+  /** The positions after these changes. */
+  readonly shardCursors: readonly ShardCursor[];
+}
+
+/**
+ * Returns cursors at the current end of the change logs. In the shards that the client knows of, writes that are called
+ * later are ordered after these positions.
+ */
+export async function startCursors(
+  deps: WatchDeps,
+  range: Range,
+  deadline: number,
+  signal?: AbortSignal,
+): Promise<ShardCursor[]> {
+  const started: Promise<ShardCursor[]>[] = [];
+  let remaining = range;
+  do {
+    const shard = deps.shardMap.firstShardOf(remaining, false);
+    started.push(startCursorsInShard(deps, clampToShard(remaining, shard), deadline, signal));
+    remaining = rangeAfterShard(remaining, shard, false);
+  } while (remaining !== EMPTY_RANGE);
+  return (await Promise.all(started)).flat();
+}
+
+/**
+ * Starts a watch on a range that the shard map places in one shard. A write command enables the shard's change log and
+ * returns its end. If the shard has split, the rest of the range is started recursively.
+ */
+async function startCursorsInShard(
+  deps: WatchDeps,
+  range: Range,
+  deadline: number,
+  signal?: AbortSignal,
+): Promise<ShardCursor[]> {
+  for (;;) {
+    const result = await submitCommand(
+      deps,
+      createCommand(COMMAND.retainChanges, firstKeyOf(range)),
+      deadline,
+      signal,
+    ).catch((error) => {
+      if (!isTransientError(error)) throw error;
+      if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
+      const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
+        cause: error,
+      });
+    });
+    if (result?.logEnd !== undefined) {
+      const shard = { first: range.first, end: result.logEnd.end };
+      const remaining = rangeAfterShard(range, shard, false);
+      const others = remaining === EMPTY_RANGE ? [] : await startCursors(deps, remaining, deadline, signal);
+      return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
+    }
+    await sleepWithJitter(deps, RETRY_DELAY_MS);
+  }
+}
+
+/**
+ * Checks that the change logs still reach back to the cursors. Transient errors are ignored.
+ *
+ * @throws ERAFT_HISTORY_LOST if a replica reports before the deadline that changes were discarded.
+ */
+export async function assertChangesRetained(
+  deps: WatchDeps,
+  shardCursors: readonly ShardCursor[],
+  deadline: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
+  const requests = shardCursors.map((shardCursor) =>
+    fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal).catch((error) => {
+      if (!isTransientError(error)) throw error;
+    }),
+  );
+  await Promise.all(requests);
+}
+
+/**
+ * Yields changes indefinitely. A shard is polled again only after its previous page was consumed, so a slow consumer
+ * buffers at most one page per shard.
+ *
+ * @param kinds - A bit mask of the change kinds to return; see `ChangeRequest`.
+ * @throws ERAFT_HISTORY_LOST, ERAFT_ABORTED, or the error with which the store was closed.
+ */
+export async function* pollChanges(
+  deps: WatchDeps,
+  startingCursors: readonly ShardCursor[],
+  kinds: number,
+  signal: AbortSignal,
+): AsyncGenerator<WatchStep, never, undefined> {
+  const poller = new ChangePoller(deps, kinds, signal);
+  let shardCursors = startingCursors;
+  for (const shardCursor of shardCursors) poller.poll(shardCursor, true, shardCursors.length);
+  for (;;) {
+    const pages = await poller.takePages();
+    const next = new Map([...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]));
+    shardCursors = shardCursors.flatMap((shardCursor) => next.get(shardCursor) ?? shardCursor);
+    const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
+    if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
+    for (const [previous, page] of pages) {
+      const hasMore = page.changes.length > 0 && page.nextPosition < page.endPosition;
+      for (const shardCursor of next.get(previous) ?? []) poller.poll(shardCursor, !hasMore, shardCursors.length);
+    }
+  }
+}
+
+function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage): boolean {
+  return (
+    page.changes.length > 0 || page.nextPosition !== position || page.nextUnsentKey.length !== nextUnsentKey.length
+  );
+}
+
+function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, changes }: ChangePage): ShardCursor[] {
+  const advanced = { ...shardCursor, position: nextPosition, nextUnsentKey };
+  const last = changes.at(-1);
+  return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.revision) : [advanced];
+}
+
+/** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */
+class ChangePoller {
+  readonly #deps: WatchDeps;
+  readonly #kinds: number;
+  readonly #signal: AbortSignal;
+  readonly #startedAt: number;
+  #pages = new Map<ShardCursor, ChangePage>();
+  #failure: unknown;
+  #wake: (() => void) | undefined;
+
+  constructor(deps: WatchDeps, kinds: number, signal: AbortSignal) {
+    this.#deps = deps;
+    this.#kinds = kinds;
+    this.#signal = signal;
+    this.#startedAt = deps.clock.now();
+  }
+
+  poll(shardCursor: ShardCursor, longPoll: boolean, shardCount: number): void {
+    this.#fetchPage(shardCursor, longPoll, Math.max(PAGE_BYTES_MIN, Math.floor(TOTAL_PAGE_BYTES / shardCount))).then(
+      (page) => {
+        this.#pages.set(shardCursor, page);
+        this.#wake?.();
+      },
+      (error) => {
+        this.#failure ??= error;
+        this.#wake?.();
+      },
+    );
+  }
+
+  /** Waits until at least one page has arrived, and returns all buffered pages. */
+  async takePages(): Promise<ReadonlyMap<ShardCursor, ChangePage>> {
+    if (this.#pages.size === 0 && this.#failure === undefined) {
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+      });
+    }
+    if (this.#failure !== undefined) throw this.#failure;
+    const pages = this.#pages;
+    this.#pages = new Map();
+    return pages;
+  }
+
+  /**
+   * Returns the deadline for a request. A request cannot be cancelled, so it stays on the node until its deadline even
+   * if the watch has ended. Limiting a long poll to the watch's age keeps short-lived watches from accumulating there.
+   */
+  #deadline(longPoll: boolean): number {
+    const { clock, random } = this.#deps;
+    const now = clock.now();
+    const timeoutMs = POLL_TIMEOUT_MS * (1 + random());
+    return now + (longPoll ? Math.min(timeoutMs, Math.max(POLL_TIMEOUT_MS_MIN, now - this.#startedAt)) : timeoutMs);
+  }
+
+  /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
+  async #fetchPage(shardCursor: ShardCursor, longPoll: boolean, pageBytes: number): Promise<ChangePage> {
+    const deps = this.#deps;
+    const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, longPoll };
+    try {
+      const page = await fetchChanges(
+        deps,
+        request,
+        this.#deadline(longPoll && shardCursor.nextUnsentKey.length === 0),
+        this.#signal,
+      );
+      if (page.endPosition >= shardCursor.position) return page;
+    } catch (error) {
+      if (!isTransientError(error)) throw error;
+    }
+    await sleepWithJitter(deps, RETRY_DELAY_MS);
+    return {
+      changes: [],
+      nextPosition: shardCursor.position,
+      nextUnsentKey: shardCursor.nextUnsentKey,
+      endPosition: 0,
+    };
+  }
+}

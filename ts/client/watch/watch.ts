@@ -1,0 +1,183 @@
+// Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
+// cancellation.
+import { assertBytes, byteLength } from '../../base/bytes.js';
+import { CHANGE } from '../../proto/change-frames.js';
+import { onAbort } from '../abort.js';
+import { abortError } from '../call.js';
+import type { Codec } from '../codec.js';
+import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
+import { parseFlag, parseSignal, parseTimeout, validateOptionNames } from '../options.js';
+import { BOUNDS, parseRange, type Range } from '../range.js';
+import { keyEmpty } from '../size-errors.js';
+import { isHistoryLost, isTransientError, type RawChange, type WatchDeps } from './change-log.js';
+import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
+import { assertChangesRetained, pollChanges, startCursors } from './poller.js';
+
+const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
+const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
+
+interface WatchPlan {
+  readonly range: Range;
+  readonly initial: boolean;
+  readonly isResumed: boolean;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+type StartedWatch = readonly [plan: WatchPlan, trails: readonly ShardCursor[]];
+
+/**
+ * Fixes the watch's start position immediately, but does not poll until the watch is iterated. Errors are thrown by the
+ * iteration.
+ */
+export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
+  const started = startWatch(deps, options);
+  started.catch(() => undefined);
+  const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
+    batchesUntilCancelled(deps, codec, started, controller);
+  async function* changes(controller: AbortController): AsyncGenerator<Change<K, V>, void> {
+    for await (const batch of batches(controller)) {
+      for (const change of batch.changes) if (!controller.signal.aborted) yield change;
+    }
+  }
+  return {
+    [Symbol.asyncIterator]: () => cancellableIterator(changes),
+    batches: () => ({ [Symbol.asyncIterator]: () => cancellableIterator(batches) }),
+  };
+}
+
+async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<StartedWatch> {
+  validateOptionNames('watch', options, OPTION_NAMES);
+  const timeoutMs = parseTimeout(options.timeoutMs, deps.timeoutMs);
+  const plan = {
+    range: parseWatchRange(options),
+    initial: parseFlag(options.initial, 'initial'),
+    isResumed: options.cursor !== undefined,
+    timeoutMs,
+    signal: parseSignal(options),
+  };
+  deps.assertOpen();
+  return [
+    plan,
+    options.cursor === undefined ? await cursorsFromNow(deps, plan) : decodeCursor(options.cursor, plan.range),
+  ];
+}
+
+function parseWatchRange(options: WatchOptions): Range {
+  if (!('key' in options)) return parseRange(options);
+  assertBytes(options.key, 'key');
+  if (byteLength(options.key) === 0) throw keyEmpty();
+  if (BOUNDS.some((name) => options[name] !== undefined))
+    throw new TypeError('watch accepts either a key or a range, not both');
+  return parseRange({ gte: options.key, lte: options.key });
+}
+
+async function cursorsFromNow(
+  deps: WatchDeps,
+  { range, initial, timeoutMs, signal }: WatchPlan,
+): Promise<ShardCursor[]> {
+  const shardCursors = await startCursors(deps, range, deps.clock.now() + timeoutMs, signal);
+  return initial
+    ? shardCursors.map((shardCursor) => ({ ...shardCursor, nextUnsentKey: firstKeyOf(shardCursor) }))
+    : shardCursors;
+}
+
+/**
+ * Wraps a generator so that `return()` also aborts its pending request. A plain generator handles `return()` only at
+ * its next yield, which an idle watch may never reach.
+ */
+function cancellableIterator<T>(
+  createGenerator: (controller: AbortController) => AsyncGenerator<T, void>,
+): AsyncIterator<T, void> {
+  const controller = new AbortController();
+  const generator = createGenerator(controller);
+  return {
+    next: () => generator.next(),
+    return: () => {
+      controller.abort();
+      return generator.return();
+    },
+  };
+}
+
+async function* batchesUntilCancelled<K, V>(
+  deps: WatchDeps,
+  codec: Codec<K, V>,
+  started: Promise<StartedWatch>,
+  controller: AbortController,
+): AsyncGenerator<ChangeBatch<K, V>, void> {
+  const cancel = (): void => controller.abort();
+  let signal: AbortSignal | undefined;
+  let removeAbortListener: (() => void) | undefined;
+  deps.closeHooks.add(cancel);
+  try {
+    const [plan, shardCursors] = await started;
+    signal = plan.signal;
+    signal?.throwIfAborted();
+    removeAbortListener = onAbort(signal, cancel);
+    yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
+  } catch (error) {
+    if (signal?.aborted) throw abortError(signal, undefined);
+    if (!controller.signal.aborted) throw error;
+  } finally {
+    deps.closeHooks.delete(cancel);
+    removeAbortListener?.();
+    cancel();
+  }
+}
+
+async function* streamBatches<K, V>(
+  deps: WatchDeps,
+  codec: Codec<K, V>,
+  plan: WatchPlan & { readonly signal: AbortSignal },
+  initialCursors: readonly ShardCursor[],
+): AsyncGenerator<ChangeBatch<K, V>, never> {
+  let cursors = initialCursors;
+  if (plan.isResumed && !plan.initial)
+    await assertChangesRetained(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
+  yield createBatch([], cursors);
+  for (;;) {
+    let wasReady = isInitialScanDone(cursors);
+    try {
+      for await (const { changes, shardCursors } of pollChanges(deps, cursors, CHANGE_KINDS, plan.signal)) {
+        const decoded = changes.map((change) => decodeChange(codec, change));
+        if (!wasReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
+        wasReady ||= isInitialScanDone(shardCursors);
+        yield createBatch(decoded, shardCursors);
+      }
+    } catch (error) {
+      if (!plan.initial || !isHistoryLost(error)) throw error;
+    }
+    cursors = await restartWatch(deps, plan);
+    yield createBatch([{ type: 'reset' }], cursors);
+  }
+}
+
+/** Starts the watch again at the current position, and retries for as long as the cluster is unavailable. */
+async function restartWatch(deps: WatchDeps, plan: WatchPlan): Promise<ShardCursor[]> {
+  for (;;) {
+    try {
+      return await cursorsFromNow(deps, { ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
+    } catch (error) {
+      if (!isTransientError(error)) throw error;
+    }
+  }
+}
+
+function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
+  return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
+}
+
+function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision }: RawChange): Change<K, V> {
+  if (kind === CHANGE.delete) return { type: 'delete', key: codec.key(key), revision };
+  return { type: 'put', key: codec.key(key), value: codec.value(value), revision };
+}
+
+function createBatch<K, V>(changes: readonly Change<K, V>[], shardCursors: readonly ShardCursor[]): ChangeBatch<K, V> {
+  return {
+    changes,
+    get cursor() {
+      return encodeCursor(shardCursors);
+    },
+  };
+}

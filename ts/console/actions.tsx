@@ -1,0 +1,177 @@
+// The cluster changes that the console offers. Each one opens a dialog that describes its effect and asks for
+// confirmation.
+import type { ComponentChildren } from 'preact';
+import { useState } from 'preact/hooks';
+import type { ShardStatus } from '../proto/status.js';
+import { errorMessage, isOutcomeUnknown, requestJson } from './api.js';
+import { encodeQueryBytes, unescapeBytes } from './bytes.js';
+import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
+
+export interface ClusterAction {
+  readonly title: string;
+  readonly description: string;
+  readonly buttonLabel: string;
+  readonly isIrreversible?: boolean;
+  readonly fields?: ComponentChildren;
+  /** Builds the request path, relative to /v1/cluster/, from the dialog's form. */
+  readonly path: (form: FormData) => string;
+}
+
+/** Opens the confirmation dialog of an action. Undefined if the user cannot change the cluster at the moment. */
+export type StartAction = ((action: ClusterAction) => void) | undefined;
+
+export function ConfirmationDialog({ action, onClose }: { action: ClusterAction; onClose: () => void }) {
+  const [isBusy, setBusy] = useState(false);
+  const [failure, setFailure] = useState('');
+  const [dialogState] = useState(() => ({ closed: false }));
+  const close = (): void => {
+    if (!dialogState.closed) onClose(); // Call onClose only once, so that a late response does not close a newer dialog.
+    dialogState.closed = true;
+  };
+  const run = async (form: FormData): Promise<void> => {
+    setBusy(true);
+    setFailure('');
+    try {
+      await requestJson(`cluster/${action.path(form)}&timeout=10000`, { method: 'POST' });
+      close();
+    } catch (error) {
+      const inProgressHint =
+        'The change may still be in progress: close this dialog to follow it. It is safe to retry.';
+      setFailure(`${errorMessage(error)} ${isOutcomeUnknown(error) ? inProgressHint : ''}`);
+      setBusy(false);
+    }
+  };
+  return (
+    <Dialog title={action.title} onSubmit={(form) => void run(form)} onClose={close}>
+      <p class="muted">
+        {action.description} {action.isIrreversible && <strong>This cannot be undone.</strong>}
+      </p>
+      {action.fields}
+      {failure && (
+        <p class="notice warning" role="alert">
+          {failure}
+        </p>
+      )}
+      <div class="row end">
+        <button type="button" onClick={close}>
+          {isBusy || failure ? 'Close' : 'Cancel'}
+        </button>
+        <button type="submit" class={action.isIrreversible ? 'primary critical' : 'primary'} disabled={isBusy}>
+          {isBusy ? 'Working…' : action.buttonLabel}
+        </button>
+      </div>
+    </Dialog>
+  );
+}
+
+export function ActionButton({
+  startAction,
+  action,
+}: {
+  startAction: NonNullable<StartAction>;
+  action: ClusterAction;
+}) {
+  return (
+    <button type="button" class="small" aria-label={action.title} onClick={() => startAction(action)}>
+      {action.buttonLabel}
+    </button>
+  );
+}
+
+const nodeOptions = (nodes: readonly number[]) =>
+  nodes.map((id) => (
+    <option key={id} value={id}>
+      Node {id}
+    </option>
+  ));
+
+export const transferLeadershipAction = (id: number): ClusterAction => ({
+  title: `Transfer leadership to node ${id}`,
+  description: 'Requests pause for a few milliseconds during the transfer, but do not fail.',
+  buttonLabel: 'Lead',
+  path: () => `nodes?op=lead&id=${id}`,
+});
+
+/** @param replacements - The nodes that could replace it as a voter. */
+export const removeNodeAction = (id: number, replacements: readonly number[]): ClusterAction => ({
+  title: `Remove node ${id}`,
+  description:
+    'Its shards are first moved to other nodes. It can rejoin only as a new node, with an empty data directory.',
+  buttonLabel: 'Remove',
+  isIrreversible: true,
+  fields: (
+    <>
+      {replacements.length > 0 && (
+        <label>
+          Replace it with
+          <select name="by">
+            <option value="">Let the cluster choose</option>
+            {nodeOptions(replacements)}
+          </select>
+        </label>
+      )}
+      <label>
+        Type {id} to confirm
+        <input required pattern={String(id)} inputMode="numeric" {...RAW_INPUT_ATTRIBUTES} />
+      </label>
+    </>
+  ),
+  path: (form) => (form.get('by') ? `nodes?op=replace&id=${id}&by=${form.get('by')}` : `nodes?op=remove&id=${id}`),
+});
+
+export const splitShardAction = (): ClusterAction => ({
+  title: 'Split a shard',
+  description:
+    'This key and the keys after it in its shard become a new shard. Transactions that span shards are slower.',
+  buttonLabel: 'Split',
+  isIrreversible: true,
+  fields: (
+    <label>
+      First key of the new shard
+      <input name="key" class="data" required {...RAW_INPUT_ATTRIBUTES} />
+    </label>
+  ),
+  path: (form) => `shards?op=split&key=${encodeQueryBytes(unescapeBytes(String(form.get('key'))))}`,
+});
+
+export const moveShardAction = ({ id, nodes }: ShardStatus, allNodes: readonly number[]): ClusterAction => ({
+  title: `Move shard ${id}`,
+  description:
+    'The shard stays available while its data is copied. It remains pinned to these nodes until you release it.',
+  buttonLabel: 'Move',
+  fields: (
+    <div class="row">
+      {allNodes.map((node) => (
+        <label key={node} class="checkbox">
+          <input type="checkbox" name="node" value={node} defaultChecked={nodes.includes(node)} />
+          Node {node}
+        </label>
+      ))}
+    </div>
+  ),
+  path: (form) => {
+    const [targetNodes, minNodes] = [form.getAll('node'), Math.min(3, nodes.length)];
+    if (targetNodes.length < minNodes)
+      throw new RangeError(`choose at least ${minNodes} nodes, so that the shard keeps its fault tolerance`);
+    return `shards?op=move&id=${id}&nodes=${targetNodes.join(',')}`;
+  },
+});
+
+export const setShardLeaderAction = ({ id, nodes }: ShardStatus): ClusterAction => ({
+  title: `Choose the leader of shard ${id}`,
+  description: 'This node is the preferred leader until you release the shard.',
+  buttonLabel: 'Lead',
+  fields: (
+    <label>
+      Leader<select name="node">{nodeOptions(nodes)}</select>
+    </label>
+  ),
+  path: (form) => `shards?op=lead&id=${id}&node=${form.get('node')}`,
+});
+
+export const releaseShardAction = ({ id }: ShardStatus): ClusterAction => ({
+  title: `Release shard ${id}`,
+  description: 'The cluster chooses the nodes and the leader of the shard automatically again.',
+  buttonLabel: 'Release',
+  path: () => `shards?op=release&id=${id}`,
+});

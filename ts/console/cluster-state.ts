@@ -1,0 +1,66 @@
+// Polls the node for the state of the cluster. If the node stops responding, the last state is kept.
+import { useEffect, useState } from 'preact/hooks';
+import { type Diagnosis, diagnose } from '../doctor/diagnose.js';
+import { appendTrendPoints, type TrendPoint } from '../doctor/trend.js';
+import type { ClusterStatus } from '../proto/status.js';
+import type { Whoami } from '../proto/users.js';
+import { errorMessage, httpStatusOf, poll, requestJson } from './api.js';
+
+const POLL_INTERVAL_MS = 1_000;
+/** Short, so that a hung node is not shown as healthy for long. */
+const POLL_TIMEOUT_MS = 6_000;
+
+export interface ClusterSnapshot {
+  readonly fetchedAt: Date;
+  readonly status: ClusterStatus;
+  readonly diagnosis: Diagnosis;
+  readonly points: readonly TrendPoint[];
+}
+
+export interface ClusterState {
+  /** Null if the node requires authentication. Undefined until the first response. */
+  readonly user?: Whoami | null;
+  /** Undefined until the first response, and for a user without permission to monitor the cluster. */
+  readonly snapshot?: ClusterSnapshot;
+  /** The error of the latest poll. If it is set, the other fields are out of date. */
+  readonly error?: string;
+}
+
+export function useClusterState(): ClusterState {
+  const [state, setState] = useState<ClusterState>({});
+  useEffect(() => {
+    let previous: ClusterState = {};
+    return poll(POLL_INTERVAL_MS, async () => {
+      if (previous.user === null) return;
+      previous = await fetchClusterState(previous);
+      setState(previous);
+    });
+  }, []);
+  return state;
+}
+
+async function fetchClusterState(previous: ClusterState): Promise<ClusterState> {
+  const requestInit = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
+  try {
+    const user = await requestJson<Whoami>('whoami', requestInit);
+    if (!user.admin && !user.monitor) return { user };
+    const points = previous.snapshot?.points ?? [];
+    const [status, newPoints] = await Promise.all([
+      requestJson<ClusterStatus>('status', requestInit),
+      // Ignore a failure: an overloaded node serves only the status.
+      requestJson<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, requestInit).catch(() => []),
+    ]);
+    return {
+      user,
+      snapshot: {
+        fetchedAt: new Date(),
+        status,
+        diagnosis: diagnose(status),
+        points: appendTrendPoints(points, newPoints),
+      },
+    };
+  } catch (cause) {
+    if (httpStatusOf(cause) === 401) return { user: null };
+    return { ...previous, error: errorMessage(cause) };
+  }
+}

@@ -1,0 +1,194 @@
+// The dialog that edits one key. Every write is conditional on the revision that the user saw, so it never silently
+// overwrites a concurrent change.
+import { useMemo, useState } from 'preact/hooks';
+import type { JsonBytes } from '../base/bytes.js';
+import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
+import { escapeBytes, fromJsonBytes, isPlainText, preview, startsWith, toJsonBytes, unescapeBytes } from './bytes.js';
+import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
+import type { Entry } from './entries.js';
+
+/** A browser takes seconds to lay out longer text. */
+const EDITABLE_LENGTH_MAX = 200_000;
+
+/** The current state of the key after a conditional write failed. Null if the key was deleted. */
+type ConflictingEntry = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
+
+interface EditorProps {
+  /** Undefined when a new key is being created. */
+  readonly entry: Entry | undefined;
+  readonly prefix: string;
+  /** The key prefixes that the user may write. */
+  readonly writable: readonly JsonBytes[];
+  readonly onClose: () => void;
+}
+
+export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
+  const value = entry?.value ?? '';
+  const text = useMemo(() => (isPlainText(value) ? value : escapeBytes(value)), [value]);
+  const isEditable = text.length <= EDITABLE_LENGTH_MAX;
+  const [isDeleting, setDeleting] = useState(false);
+  const { write, isBusy, failure, conflict, clearConflict, revision } = useConditionalWrite(entry, onClose);
+  const submit = (form: FormData): void => {
+    const key = entry?.key ?? toJsonBytes(unescapeBytes(String(form.get('key'))));
+    const valueText = String(form.get('value'));
+    const ttlMs = Number(form.get('seconds')) * 1000 || undefined;
+    if (isDeleting) void write(key, { delete: key });
+    else if (isEditable)
+      void write(key, {
+        put: key,
+        value: toJsonBytes(form.has('escapes') ? unescapeBytes(valueText) : fromJsonBytes(valueText)),
+        ttlMs,
+      });
+  };
+  if (entry && !writable.some((writablePrefix) => startsWith(entry.key, writablePrefix)))
+    return <KeyViewer entry={entry} text={text} onClose={onClose} />;
+  const saveLabel = conflict === undefined ? 'Save' : 'Overwrite';
+  return (
+    <Dialog title={entry ? 'Edit key' : 'New key'} onSubmit={submit} onClose={onClose}>
+      <label>
+        Key
+        <input
+          name="key"
+          class="data"
+          required
+          readOnly={entry !== undefined}
+          defaultValue={entry ? escapeBytes(entry.key) : prefix}
+          onInput={clearConflict}
+          {...RAW_INPUT_ATTRIBUTES}
+        />
+      </label>
+      {isEditable ? (
+        <ValueFields text={text} hasEscapes={!isPlainText(value)} focusValue={entry !== undefined} />
+      ) : (
+        <p class="notice note">
+          This value is too large to edit here. Use <code>eraft get</code> and <code>eraft put</code>.
+        </p>
+      )}
+      {conflict !== undefined && <ConflictNotice conflict={conflict} isNew={entry === undefined} />}
+      {failure && (
+        <p class="notice critical" role="alert">
+          {failure}
+        </p>
+      )}
+      {isDeleting && (
+        <p class="notice critical" role="alert">
+          Delete this key? This cannot be undone.
+        </p>
+      )}
+      <p class="muted">
+        Applies only if the key {revision === undefined ? 'does not exist' : `still has revision ${revision}`}.
+      </p>
+      <div class="row">
+        {entry && (
+          <button type="button" onClick={() => setDeleting(!isDeleting)}>
+            {isDeleting ? 'Keep key' : 'Delete…'}
+          </button>
+        )}
+        <span class="spacer" />
+        <button type="button" onClick={onClose}>
+          Cancel
+        </button>
+        <button
+          type="submit"
+          class={isDeleting || conflict !== undefined ? 'primary critical' : 'primary'}
+          disabled={isBusy || !(isEditable || isDeleting)}
+          onClick={ignoreDoubleClick}
+        >
+          {isDeleting ? 'Delete' : saveLabel}
+        </button>
+      </div>
+    </Dialog>
+  );
+}
+
+function KeyViewer({ entry, text, onClose }: { entry: Entry; text: string; onClose: () => void }) {
+  const truncated = text.length > EDITABLE_LENGTH_MAX ? `${text.slice(0, EDITABLE_LENGTH_MAX)}…` : text;
+  return (
+    <Dialog title="View key" onSubmit={onClose} onClose={onClose}>
+      <label>
+        Key
+        <input class="data" readOnly value={escapeBytes(entry.key)} />
+      </label>
+      <label>
+        Value
+        <textarea class="data" rows={7} readOnly value={truncated} />
+      </label>
+      <div class="row">
+        <span class="muted spacer">Revision {entry.revision}. You do not have permission to change this key.</span>
+        <button type="submit">Close</button>
+      </div>
+    </Dialog>
+  );
+}
+
+/** Without this, the second click of a double click on Save could hit the Overwrite button that replaces it. */
+function ignoreDoubleClick(event: MouseEvent): void {
+  if (event.detail > 1) event.preventDefault();
+}
+
+function useConditionalWrite(entry: Entry | undefined, onDone: () => void) {
+  const [conflict, setConflict] = useState<ConflictingEntry>();
+  const [failure, setFailure] = useState('');
+  const [isBusy, setBusy] = useState(false);
+  const revision = (conflict === undefined ? entry : conflict)?.revision;
+  const write = async (key: JsonBytes, operation: object): Promise<void> => {
+    const when = [revision === undefined ? { key, exists: false } : { key, revision }];
+    setBusy(true);
+    setFailure('');
+    try {
+      await requestJson('transact', { method: 'POST', body: JSON.stringify({ when, ops: [operation] }) });
+      onDone();
+    } catch (error) {
+      const outcome = isOutcomeUnknown(error)
+        ? 'The write may have been applied. It is safe to retry.'
+        : 'Nothing was changed.';
+      if (error instanceof HttpError && Array.isArray(error.body.failed)) setConflict(error.body.failed[0].current);
+      else setFailure(`${errorMessage(error)} ${outcome}`);
+      setBusy(false);
+    }
+  };
+  return { write, isBusy, failure, conflict, revision, clearConflict: () => setConflict(undefined) };
+}
+
+/**
+ * @param focusValue - Focuses the value field instead of the key field, where a repeated Enter would submit the form.
+ */
+function ValueFields({ text, hasEscapes, focusValue }: { text: string; hasEscapes: boolean; focusValue: boolean }) {
+  return (
+    <>
+      <label>
+        Value
+        <textarea
+          name="value"
+          class="data"
+          rows={7}
+          defaultValue={text}
+          autofocus={focusValue}
+          {...RAW_INPUT_ATTRIBUTES}
+        />
+      </label>
+      <label class="checkbox">
+        <input type="checkbox" name="escapes" defaultChecked={hasEscapes} />
+        Interpret \xNN as a byte, and \\ as a backslash
+      </label>
+      <label>
+        Expires in seconds
+        <input name="seconds" type="number" min={1} max={1e9} placeholder="Never (removes any existing expiry)" />
+      </label>
+    </>
+  );
+}
+
+function ConflictNotice({ conflict, isNew }: { conflict: ConflictingEntry; isNew: boolean }) {
+  const reason = isNew ? 'This key already exists' : 'This key was changed after you opened it';
+  return (
+    <p class="notice warning" role="alert">
+      {conflict === null ? 'This key was deleted after you opened it' : reason}, so nothing was written.{' '}
+      {conflict?.value !== undefined && (
+        <>
+          Its current value is: <bdi class="data">{preview(conflict.value)}</bdi>
+        </>
+      )}
+    </p>
+  );
+}

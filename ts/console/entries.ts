@@ -1,0 +1,112 @@
+// Lists and watches keys. The console keeps only a bounded amount of data, however large or busy the store is.
+import type { JsonBytes } from '../base/bytes.js';
+import { errorMessage, HttpError, httpStatusOf, poll, readLines, request } from './api.js';
+import { encodeQueryBytes, fromJsonBytes, preview, unescapeBytes } from './bytes.js';
+
+const PAGE_ENTRIES = 50;
+const PAGE_CHARS_MAX = 4_000_000;
+const CHANGES_MAX = 100;
+const UPDATE_INTERVAL_MS = 250;
+
+export interface Entry {
+  readonly key: JsonBytes;
+  readonly value: JsonBytes;
+  readonly revision: number;
+}
+
+export interface Listing {
+  readonly entries: readonly (Entry & { readonly bytes: number })[];
+  readonly hasMore: boolean;
+  /** True if no leader responded, and the entries come from a stale read on one node. */
+  readonly isStale: boolean;
+}
+
+export async function listEntries(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
+  const range = `prefix=${encodeQueryBytes(unescapeBytes(prefix))}${after === undefined ? '' : `&gt=${encodeQueryBytes(fromJsonBytes(after))}`}`;
+  try {
+    return { ...(await scan(`${range}&timeout=2000`)), isStale: false };
+  } catch (error) {
+    if (httpStatusOf(error) < 503) throw error;
+    return { ...(await scan(`${range}&consistency=stale&timeout=2000`)), isStale: true };
+  }
+}
+
+async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
+  const entries = [];
+  let chars = 0;
+  for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES + 1}`))) {
+    if (entries.length === PAGE_ENTRIES || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
+    const entry: Entry | { error: HttpError['body'] } = JSON.parse(line);
+    if ('error' in entry) throw new HttpError(503, entry.error);
+    entries.push({ ...entry, bytes: fromJsonBytes(entry.value).length });
+    chars += line.length;
+  }
+  return { entries, hasMore: false };
+}
+
+export interface Change {
+  /** The position of the change in this watch, starting at 1. */
+  readonly sequence: number;
+  readonly time: string;
+  readonly key: string;
+  /** Undefined if the key was deleted. */
+  readonly value: string | undefined;
+}
+
+export interface WatchState {
+  readonly statusText: string;
+  /** The most recent changes, newest first. */
+  readonly changes: readonly Change[];
+}
+
+/**
+ * Watches a prefix, and resumes from the last cursor if the connection breaks. Calls `onUpdate` every
+ * `UPDATE_INTERVAL_MS`. Returns a function that stops the watch.
+ */
+export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) => void): () => void {
+  let watchState: WatchState = { statusText: 'Connecting…', changes: [] };
+  let cursor = '';
+  let statusText = 'Watching.';
+  const streamChanges = async (signal: AbortSignal): Promise<void> => {
+    const response = await request(`watch?prefix=${encodeQueryBytes(unescapeBytes(prefix))}`, {
+      method: 'POST',
+      body: cursor,
+      signal,
+    });
+    let pendingCursor = cursor;
+    for await (const line of readLines(response)) {
+      if (line.startsWith('id: ')) pendingCursor = line.slice(4);
+      if (!line.startsWith('data: ')) continue;
+      const data = JSON.parse(line.slice(6));
+      if (!Array.isArray(data)) throw new HttpError(503, data);
+      watchState = { statusText, changes: prependChanges(data, watchState.changes) };
+      cursor = pendingCursor;
+    }
+  };
+  const onError = (error: unknown): void => {
+    watchState = { ...watchState, statusText: `${errorMessage(error)} Retrying…` };
+    if (httpStatusOf(error) !== 410) return;
+    cursor = '';
+    statusText = 'Watching. Some changes were missed.';
+  };
+  const stop = poll(1_000, (signal) => streamChanges(signal).catch(onError));
+  const stopUpdates = poll(UPDATE_INTERVAL_MS, async () => onUpdate(watchState));
+  return () => {
+    stop();
+    stopUpdates();
+  };
+}
+
+function prependChanges(batch: readonly Partial<Entry>[], previous: readonly Change[]): readonly Change[] {
+  const keyChanges = batch.filter(({ key }) => key !== undefined);
+  const lastSequence = (previous[0]?.sequence ?? 0) + keyChanges.length;
+  const time = new Date().toLocaleTimeString();
+  const latest = keyChanges.slice(-CHANGES_MAX).reverse();
+  const added = latest.map(({ key = '', value }, i) => ({
+    sequence: lastSequence - i,
+    time,
+    key: preview(key),
+    value: value && preview(value),
+  }));
+  return [...added, ...previous].slice(0, CHANGES_MAX);
+}

@@ -1,0 +1,168 @@
+// The Shards view: a table of all shards with their replicas, health and actions.
+import { useState } from 'preact/hooks';
+import { formatBytes, formatCount, formatIdList } from '../base/format.js';
+import { idsOf } from '../doctor/finding.js';
+import { assessGroups, type GroupHealth } from '../doctor/group-health.js';
+import { blockedTransactionWarnings, formatShardOrigin, unsplitShardWarnings } from '../doctor/shard-messages.js';
+import type { ClusterStatus } from '../proto/status.js';
+import {
+  ActionButton,
+  moveShardAction,
+  releaseShardAction,
+  type StartAction,
+  setShardLeaderAction,
+  splitShardAction,
+} from './actions.js';
+import { preview } from './bytes.js';
+import { Pager, TableHead } from './components.js';
+import { LagBadge } from './nodes.js';
+
+const SHARDS_PER_PAGE = 50;
+/** Up to this many nodes, empty placeholders keep each node in the same position in every row. */
+const ALIGNED_NODES_MAX = 9;
+const REPLICA_ROLE_LABELS = {
+  leader: 'leads',
+  follower: 'follows',
+  learner: 'is receiving a copy',
+  unavailable: 'is unavailable',
+};
+const STATE_BADGES = {
+  well: ['available', 'ok'],
+  exposed: ['replica missing', 'warning'],
+  leaderless: ['no leader', 'critical'],
+  down: ['no quorum', 'critical'],
+} as const;
+
+export function ShardsView({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
+  const [requestedPage, setPage] = useState(0);
+  const [isFiltered, setFiltered] = useState(false);
+  const { shards } = assessGroups(status);
+  const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'well' || learners.length > 0);
+  const page = requestedPage * SHARDS_PER_PAGE < listed.length ? requestedPage : 0;
+  const startShardAction = status.shards && startAction;
+  const count = status.shardCount ?? 1;
+  return (
+    <section aria-label="Shards">
+      <div class="row title">
+        <h1>{formatCount(count, 'shard')}</h1>
+        <label class="checkbox">
+          <input type="checkbox" onChange={({ currentTarget }) => setFiltered(currentTarget.checked)} />
+          Only moving or unhealthy
+        </label>
+        {startAction && (
+          <button type="button" class="primary" onClick={() => startAction(splitShardAction())}>
+            Split a shard
+          </button>
+        )}
+      </div>
+      {count > shards.length && (
+        <p class="notice note">
+          Showing the first {shards.length}. <code>eraft shard list</code> shows all.
+        </p>
+      )}
+      {status.nodes.map(
+        ({ id, vitals, problem }) =>
+          vitals?.receiving && (
+            <p key={id} class="notice note">
+              Node {id}: {problem}
+            </p>
+          ),
+      )}
+      {[...unsplitShardWarnings(status), ...blockedTransactionWarnings(status)].map((line) => (
+        <p key={line} class="notice note">
+          {line.charAt(0).toUpperCase() + line.slice(1)}.
+        </p>
+      ))}
+      <div class="card">
+        <table>
+          <TableHead
+            names={[
+              'Shard',
+              'Start key',
+              'Nodes',
+              'State',
+              'Lag',
+              'Size',
+              'Split',
+              ...(startShardAction ? ['Actions'] : []),
+            ]}
+          />
+          <tbody>
+            {listed.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
+              <ShardRow key={shard.id} shard={shard} status={status} startAction={startShardAction} />
+            ))}
+          </tbody>
+        </table>
+        {listed.length === 0 && <p class="empty">No shard is moving or unhealthy.</p>}
+        <Pager page={page} hasMore={(page + 1) * SHARDS_PER_PAGE < listed.length} onPage={setPage} />
+      </div>
+      <p class="row muted legend">
+        {Object.entries(REPLICA_ROLE_LABELS).map(([role, name]) => (
+          <span key={role}>
+            <span class={`replica ${role}`} /> {name}
+          </span>
+        ))}
+      </p>
+    </section>
+  );
+}
+
+function ShardRow({
+  shard,
+  status,
+  startAction,
+}: {
+  shard: GroupHealth;
+  status: ClusterStatus;
+  startAction: StartAction;
+}) {
+  const { id, start, state, learners, leader, lags, bytes, origin } = shard;
+  const nodeIds = idsOf(status.nodes);
+  const [name, tone] = STATE_BADGES[state];
+  const renderReplica = (node: number) => {
+    const role = replicaRole(node, shard);
+    if (role === undefined) return nodeIds.length <= ALIGNED_NODES_MAX && <span key={node} class="replica" />;
+    return (
+      <span key={node} class={`replica ${role}`} role="img" aria-label={`node ${node} ${REPLICA_ROLE_LABELS[role]}`}>
+        {node}
+      </span>
+    );
+  };
+  return (
+    <tr>
+      <th scope="row">Shard {id}</th>
+      <td data-name="Start key" class="start">
+        {start === '' ? <span class="muted">(first)</span> : <bdi class="data">{preview(start)}</bdi>}
+      </td>
+      <td data-name="Nodes" class="replicas">
+        {nodeIds.map(renderReplica)}
+      </td>
+      <td data-name="State">
+        <span class={`badge ${tone}`}>{name}</span>{' '}
+        {status.shards && learners.length > 0 && (
+          <span class="badge note">moving to {formatIdList('node', learners)}</span>
+        )}
+      </td>
+      <td data-name="Lag">{leader !== null && <LagBadge lags={lags} />}</td>
+      <td data-name="Size">{bytes > 0 && formatBytes(bytes)}</td>
+      <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
+      {startAction && (
+        <td class="actions">
+          {[moveShardAction(shard, nodeIds), setShardLeaderAction(shard), releaseShardAction(shard)].map((action) => (
+            <ActionButton key={action.buttonLabel} startAction={startAction} action={action} />
+          ))}
+        </td>
+      )}
+    </tr>
+  );
+}
+
+function replicaRole(
+  node: number,
+  { leader, nodes, learners, missing }: GroupHealth,
+): keyof typeof REPLICA_ROLE_LABELS | undefined {
+  if (missing.includes(node)) return 'unavailable';
+  if (node === leader) return 'leader';
+  if (nodes.includes(node)) return 'follower';
+  return learners.includes(node) ? 'learner' : undefined;
+}

@@ -1,0 +1,319 @@
+// Authentication and authorization. All listeners of a node delegate their access decisions to this module.
+//
+// A listener calls `AccessControl.authenticate` once per connection (once per request for HTTP), `Caller.authorize` for
+// each request, and `Caller.close` at the end. The permissions that a request requires are computed only for restricted
+// callers, so other callers do not pay for decoding keys.
+//
+// accounts.ts implements the policy of a node with access control, quota.ts enforces quotas, and audit.ts writes
+// the audit log. The embedding process and peer nodes are not checked here, because they already have all data. For
+// peers, see ts/multiraft/membership/admission.ts.
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
+import type { AuditAction, AuditActor, AuditLog } from './audit.js';
+import type { FairShare, Quota } from './quota.js';
+
+/**
+ * The protocol over which a caller connected. `peer` is a joining node on the peer port. `shared` is the IPC socket of
+ * a shared directory.
+ */
+export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'shared';
+
+export interface Credentials {
+  /** The user name. Empty if the caller presents only a token. */
+  readonly user: string;
+  readonly secret: string;
+  /** The common name of a verified client certificate. */
+  readonly certificate?: string | undefined;
+}
+
+/** The half-open key range [`first`, `end`). An empty bound leaves that side unbounded. */
+export interface KeyRange {
+  readonly first: Uint8Array;
+  readonly end: Uint8Array;
+}
+
+/** A range that contains exactly one key. This is the common case, so `end` is computed only on demand. */
+export class SingleKeyRange implements KeyRange {
+  readonly first: Uint8Array;
+
+  constructor(key: Uint8Array) {
+    this.first = key;
+  }
+
+  get end(): Uint8Array {
+    return Buffer.concat([this.first], this.first.length + 1);
+  }
+}
+
+/** A permission that a request requires. */
+export type Permission =
+  /** Watches require `read`. A permitted write may return the existing values of its keys. */
+  | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
+  /**
+   * `observe` covers status, metrics, and the lists of members and shards. `admin` covers cluster changes, backups and
+   * unknown request types.
+   */
+  | { readonly right: 'observe' | 'admin' };
+
+/**
+ * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
+ * them.
+ */
+export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
+
+/** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
+export interface Identity {
+  readonly name: string;
+  readonly permits: 'everything' | ((permission: Permission) => boolean);
+  /** Default: no keys, unless the identity is permitted everything. */
+  readonly aclScope?: AclScope;
+  readonly quota?: Quota | undefined;
+  readonly whoami?: Whoami;
+  /** Returns whether the same credentials would still be accepted, with the same rights. Default: always true. */
+  readonly isStillValid?: () => boolean;
+  /** Returns whether this node's user data is old enough to have missed a revocation. Default: always false. */
+  readonly mayBeOutdated?: () => boolean;
+  /** Limits the identity's use of the node's shared resources. Default: no limit. */
+  readonly fairShare?: FairShare | undefined;
+}
+
+/** Maps credentials to an identity. To reject them, it returns undefined or a more specific error. Must not throw. */
+export type AccessPolicy = (
+  protocol: Protocol,
+  credentials: Credentials | undefined,
+) => Identity | EraftError | undefined;
+
+export interface ConnectionInfo {
+  readonly protocol: Protocol;
+  /** Provides the remote address, which is read only when a line is logged. */
+  readonly socket: { readonly remote?: string };
+  readonly credentials?: Credentials | undefined;
+  /**
+   * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
+   */
+  readonly onRevoked?: () => void;
+}
+
+export const ANONYMOUS_USER: Whoami = { name: 'anybody', ...NO_RIGHTS, admin: true, authenticated: false, token: null };
+export const UNRESTRICTED: Identity = { name: ANONYMOUS_USER.name, permits: 'everything', whoami: ANONYMOUS_USER };
+export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
+
+export const OBSERVE: Permission = { right: 'observe' };
+export const ADMIN: Permission = { right: 'admin' };
+export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
+/** Read permission for an empty range. Any caller with at least one readable prefix has it. */
+export const READ_EMPTY_RANGE: Permission = {
+  right: 'read',
+  keys: { first: new Uint8Array(1), end: new Uint8Array(1) },
+};
+
+/** Returns the permission for one key. The result may share memory with `key`. */
+export function keyPermission(right: 'read' | 'write', key: Bytes): Permission {
+  return { right, keys: new SingleKeyRange(typeof key === 'string' ? Buffer.from(key) : key) };
+}
+
+/** Marks the read permissions as belonging to stale reads, which do not involve the leader. */
+export function asStaleReads(permissions: readonly Permission[]): Permission[] {
+  return permissions.map((permission) => (permission.right === 'read' ? { ...permission, isStale: true } : permission));
+}
+
+function isServedLocally(permission: Permission): boolean {
+  return 'keys' in permission ? permission.isStale === true : permission.right === 'observe';
+}
+
+export class AccessControl {
+  readonly #policy: AccessPolicy;
+  readonly #audit: AuditLog;
+  /** The callers whose access can expire or be revoked. */
+  readonly #revocableCallers = new Set<Caller>();
+
+  constructor(policy: AccessPolicy, audit: AuditLog) {
+    this.#policy = policy;
+    this.#audit = audit;
+  }
+
+  /**
+   * Authenticates a connection.
+   *
+   * @param previousCaller - The connection's current caller, if any. It is closed if authentication succeeds.
+   * @returns The caller, or an error: ERAFT_UNAUTHENTICATED, ERAFT_OVERLOADED or ERAFT_UNAVAILABLE.
+   */
+  authenticate(connection: ConnectionInfo, previousCaller?: Caller): Caller | EraftError {
+    const { protocol, credentials, socket } = connection;
+    const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
+    if (EraftError.is(identity)) {
+      if (credentials !== undefined) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
+      return identity;
+    }
+    const quotaError =
+      previousCaller?.name === identity.name ? undefined : identity.quota?.checkLimit('connections', 1);
+    if (quotaError !== undefined) return quotaError;
+    previousCaller?.close();
+    return new Caller(identity, connection, this.#audit, this.#revocableCallers);
+  }
+
+  /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */
+  callerForNode(node: number): Caller {
+    return new Caller(
+      { name: `node ${node}`, permits: 'everything' },
+      { protocol: 'peer', socket: {} },
+      this.#audit,
+      this.#revocableCallers,
+    );
+  }
+
+  /** Closes the callers that are no longer valid. Called after users or tokens have changed. */
+  revalidateCallers(): void {
+    for (const caller of this.#revocableCallers) caller.revalidate();
+  }
+}
+
+function unauthenticatedError(credentials: Credentials | undefined): EraftError {
+  const description = credentials === undefined ? 'callers without credentials' : 'these credentials';
+  return new EraftError('ERAFT_UNAUTHENTICATED', `this node does not accept ${description}`);
+}
+
+const ERROR_KEY_BYTES_MAX = 100;
+const RIGHT_DESCRIPTIONS = {
+  read: 'read these keys',
+  write: 'write these keys',
+  observe: 'see the state of the cluster',
+  admin: 'administer the cluster',
+} as const;
+
+/** An authenticated connection. Authorizes its requests and charges them to the user's quota. */
+export class Caller {
+  readonly name: string;
+  readonly #identity: Identity;
+  readonly #connection: ConnectionInfo;
+  readonly #audit: AuditLog;
+  readonly #revocableCallers: Set<Caller>;
+  #watchCount = 0;
+  #isClosed = false;
+
+  constructor(identity: Identity, connection: ConnectionInfo, audit: AuditLog, revocableCallers: Set<Caller>) {
+    this.name = identity.name;
+    this.#identity = identity;
+    this.#connection = connection;
+    this.#audit = audit;
+    this.#revocableCallers = revocableCallers;
+    identity.quota?.adjustCount('connections', 1);
+    if (identity.isStillValid !== undefined) revocableCallers.add(this);
+  }
+
+  get whoami(): Whoami {
+    return (
+      this.#identity.whoami ?? {
+        ...ANONYMOUS_USER,
+        name: this.name,
+        admin: this.isPermitted(ADMIN),
+        authenticated: true,
+      }
+    );
+  }
+
+  /** The key prefixes that the caller may access. Undefined if it may access every key. */
+  get aclScope(): AclScope | undefined {
+    return this.#identity.permits === 'everything' ? undefined : (this.#identity.aclScope ?? { read: [], write: [] });
+  }
+
+  get fairShare(): FairShare | undefined {
+    return this.#identity.fairShare;
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  isPermitted(permission: Permission): boolean {
+    return this.#identity.permits === 'everything' || this.#identity.permits(permission);
+  }
+
+  /**
+   * Checks a request against the caller's permissions and quota, and charges it to the quota.
+   *
+   * @returns Undefined if the request may be served. Otherwise ERAFT_FORBIDDEN, ERAFT_OVERLOADED,
+   *   ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `permissionsOf` threw.
+   */
+  authorize<R>(permissionsOf: (request: R) => readonly Permission[], request: R, bytes = 0): EraftError | undefined {
+    if (this.#isClosed)
+      return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
+    const { permits: isPermitted, quota } = this.#identity;
+    const mayBeOutdated = this.#identity.mayBeOutdated?.() === true;
+    if (isPermitted === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
+    const quotaError = quota?.checkRates();
+    if (quotaError !== undefined) return quotaError;
+    let permissions: readonly Permission[] = [];
+    try {
+      permissions = permissionsOf(request);
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      return error;
+    } finally {
+      quota?.charge(Math.max(1, permissions.length), bytes);
+    }
+    if (mayBeOutdated && !permissions.every(isServedLocally))
+      return new EraftError(
+        'ERAFT_UNAVAILABLE',
+        'this node cannot reach a leader to confirm that its user data is current. Retry, or use another node',
+      );
+    const missing = permissions.find((permission) => !this.isPermitted(permission));
+    if (missing === undefined) return undefined;
+    const forbiddenError = new EraftError(
+      'ERAFT_FORBIDDEN',
+      `${this.name} may not ${RIGHT_DESCRIPTIONS[missing.right]}`,
+    );
+    this.#audit.logDenial(this.#actor, forbiddenError); // logged before the key is added, to keep keys out of the log
+    if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
+    const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
+    const batchNote = permissions.length > 1 ? ', so the whole batch was rejected' : '';
+    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the key ${key}${batchNote}`);
+  }
+
+  /** Charges response bytes to the caller's quota. */
+  recordBytesSent(bytes: number): void {
+    this.#identity.quota?.charge(0, bytes);
+  }
+
+  /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */
+  checkWatchLimit(additional: number): EraftError | undefined {
+    return this.#identity.quota?.checkLimit('watches', additional);
+  }
+
+  /** Sets the number of watches that this caller has open. */
+  setWatchCount(watches: number): void {
+    if (this.#isClosed) return;
+    this.#identity.quota?.adjustCount('watches', watches - this.#watchCount);
+    this.#watchCount = watches;
+  }
+
+  /**
+   * Starts auditing an administrative action. Returns a function to call once with the outcome: `ok`, an error code, or
+   * `unknown`.
+   */
+  beginAudit(action: AuditAction): (outcome: string) => void {
+    const actor = this.#actor;
+    return (outcome) => this.#audit.logAction(actor, action, outcome);
+  }
+
+  revalidate(): void {
+    if (this.#identity.isStillValid?.() !== false) return;
+    this.close();
+    this.#connection.onRevoked?.();
+  }
+
+  /** Releases the caller's connection and watches from its quota. Idempotent. */
+  close(): void {
+    if (this.#isClosed) return;
+    this.setWatchCount(0);
+    this.#isClosed = true;
+    this.#identity.quota?.adjustCount('connections', -1);
+    this.#revocableCallers.delete(this);
+  }
+
+  get #actor(): AuditActor {
+    const { protocol, socket } = this.#connection;
+    return { user: this.name, tokenId: this.whoami.token?.id, protocol, remote: socket.remote };
+  }
+}

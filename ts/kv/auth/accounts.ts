@@ -1,0 +1,165 @@
+// The access policy of a node with access control, based on an in-memory copy of the user table.
+//
+// SAFETY: access control never fails open.
+// Claim:   a node with `auth` accepts only its root token, or the token or certificate of a user.
+// Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
+//          unreadable, or missing from a backup is treated as empty.
+// Limits: a partitioned node keeps its last known users. From startup until a quorum has confirmed the table, and again
+// once the last confirmation is `CONFIRMATION_VALID_MS` old, users are allowed only stale reads and status requests.
+// Tested:  test/auth
+import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { hashToken, prefixToBytes, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
+import {
+  type AccessPolicy,
+  ANONYMOUS_USER,
+  type Identity,
+  type KeyRange,
+  type Permission,
+  SingleKeyRange,
+  UNRESTRICTED,
+} from './access-control.js';
+import { FairShare, Quota } from './quota.js';
+import { ROOT, type StoredUser, toTokenInfo } from './user-table.js';
+
+/** A user's identity. The object is replaced when the user's rights change. */
+interface Account extends Identity {
+  readonly rights: Rights;
+}
+
+/**
+ * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that requests wait through
+ * an election as they do without access control.
+ */
+const CONFIRMATION_VALID_MS = 10_000;
+const NEVER = Number.POSITIVE_INFINITY;
+const ROOT_IDENTITY: Identity = {
+  name: ROOT,
+  permits: 'everything',
+  whoami: { ...ANONYMOUS_USER, name: ROOT, authenticated: true },
+};
+
+export class Accounts {
+  readonly #rootHash: string | undefined;
+  readonly #clock: Clock;
+  readonly #unixMs: () => number;
+  /** Undefined until the user table has been loaded. */
+  #byName: ReadonlyMap<string, Account> | undefined;
+  /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
+  readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
+  /** The expiry times of all tokens, in descending order. */
+  #expiryTimes: number[] = [];
+  #confirmedAt = Number.NEGATIVE_INFINITY;
+  readonly #mayBeOutdated = (): boolean => this.#clock.now() - this.#confirmedAt > CONFIRMATION_VALID_MS;
+
+  constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
+    this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
+    this.#clock = clock;
+    this.#unixMs = unixMs;
+  }
+
+  get hasAdministrator(): boolean {
+    return this.#rootHash !== undefined || [...(this.#byName?.values() ?? [])].some(({ rights }) => rights.admin);
+  }
+
+  readonly policy: AccessPolicy = (protocol, credentials) => {
+    // A process that can reach the IPC socket can also read the data directory.
+    if (protocol === 'shared') return UNRESTRICTED;
+    if (credentials === undefined) return undefined;
+    const { user, secret, certificate = '' } = credentials;
+    const found =
+      secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
+    if (found === undefined && this.#byName === undefined)
+      return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
+    return EraftError.is(found) || user === '' || user === found?.name ? found : undefined;
+  };
+
+  setUsers(users: readonly StoredUser[]): void {
+    const byName = new Map<string, Account>();
+    this.#byHash.clear();
+    for (const { name, tokens, rights } of users) {
+      const previous = this.#byName?.get(name);
+      const hasSameRights = previous !== undefined && JSON.stringify(previous.rights) === JSON.stringify(rights);
+      const account = hasSameRights
+        ? previous
+        : { ...createAccount(name, rights, this.#clock), mayBeOutdated: this.#mayBeOutdated };
+      byName.set(name, account);
+      for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
+    }
+    this.#byName = byName;
+    this.#expiryTimes = users
+      .flatMap(({ tokens }) => tokens.flatMap(({ expiresAt }) => expiresAt ?? []))
+      .sort((a, b) => b - a);
+  }
+
+  /** Records that all user changes made before `time`, on the node's clock, have been loaded. */
+  markConfirmed(time: number): void {
+    this.#confirmedAt = Math.max(this.#confirmedAt, time);
+  }
+
+  /** Discards expiry times that have passed. Returns whether any token has expired since the last call. */
+  removeExpired(): boolean {
+    const previousCount = this.#expiryTimes.length;
+    while ((this.#expiryTimes.at(-1) ?? NEVER) <= this.#unixMs()) this.#expiryTimes.pop();
+    return this.#expiryTimes.length < previousCount;
+  }
+
+  #identityForTokenHash(hash: string): Identity | EraftError | undefined {
+    if (hash === this.#rootHash) return ROOT_IDENTITY;
+    const found = this.#byHash.get(hash);
+    if (found === undefined) return undefined;
+    const { account, token } = found;
+    const isStillValid = (): boolean => {
+      const current = this.#byHash.get(hash);
+      return current?.account === account && this.#unixMs() < (current.token.expiresAt ?? NEVER);
+    };
+    if (isStillValid()) return { ...account, whoami: whoamiOf(account, token), isStillValid };
+    return new EraftError('ERAFT_UNAUTHENTICATED', `token ${token.id} of ${account.name} has expired`);
+  }
+
+  #identityForCertificate(name: string): Identity | undefined {
+    const account = this.#byName?.get(name);
+    if (account?.rights.certificate !== true) return undefined;
+    return { ...account, whoami: whoamiOf(account, null), isStillValid: () => this.#byName?.get(name) === account };
+  }
+}
+
+function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
+  return { name, ...rights, authenticated: true, token };
+}
+
+function createAccount(name: string, rights: Rights, clock: Clock): Account {
+  const { admin, monitor, limits } = rights;
+  const write = rights.write.map(prefixToBytes);
+  const aclScope = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+  const permits = (permission: Permission): boolean =>
+    'keys' in permission
+      ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys))
+      : monitor && permission.right === 'observe';
+  const quota = Object.keys(limits).length > 0 ? new Quota(name, limits, clock) : undefined;
+  return {
+    name,
+    rights,
+    permits: admin ? 'everything' : permits,
+    aclScope,
+    quota,
+    fairShare: admin ? undefined : new FairShare(),
+  };
+}
+
+/** Returns whether every key of the range starts with `prefix`. */
+function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
+  if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
+  const { first, end } = keys;
+  if (end.length > 0 && equalBytes(first, end)) return true; // the range is empty
+  const upperBound = prefixEnd(prefix);
+  return (
+    startsWith(first, prefix) && (upperBound === undefined || (end.length > 0 && compareBytes(end, upperBound) <= 0))
+  );
+}
+
+function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
+  for (let i = 0; i < prefix.length; i++) if (key[i] !== prefix[i]) return false;
+  return true;
+}

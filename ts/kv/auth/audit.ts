@@ -1,0 +1,57 @@
+// The audit log: administrative actions and denied requests.
+import type { Clock } from '../../base/clock.js';
+import type { EraftError } from '../../base/errors.js';
+import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
+
+export interface AuditActor {
+  readonly user?: string;
+  readonly tokenId?: string | undefined;
+  readonly protocol: string;
+  readonly remote: string | undefined;
+}
+
+export interface AuditAction {
+  /** The name of the action, such as `users.add`, `nodes.remove` or `backup`. */
+  readonly action: string;
+  /** The parameters of the request, without secrets. */
+  readonly details?: object;
+}
+
+/** Denials are rate-limited in the log, because unauthenticated clients can cause them. */
+const DENIALS_LOGGED_PER_SECOND_MAX = 10;
+
+export class AuditLog {
+  readonly #logger: Logger;
+  readonly #clock: Clock;
+  #currentSecond = 0;
+  #denialsThisSecond = 0;
+  #suppressedCount = 0;
+
+  constructor(logger: Logger, clock: Clock) {
+    this.#logger = logger;
+    this.#clock = clock;
+  }
+
+  logAction(actor: AuditActor, action: AuditAction, outcome: string): void {
+    this.#logger.info(AUDIT_MESSAGE, withoutUndefined({ ...action, outcome, ...actor }));
+  }
+
+  logDenial(actor: AuditActor, { code, message }: EraftError): void {
+    const second = Math.floor(this.#clock.now() / 1000);
+    this.#denialsThisSecond = second === this.#currentSecond ? this.#denialsThisSecond + 1 : 1;
+    this.#currentSecond = second;
+    if (this.#denialsThisSecond > DENIALS_LOGGED_PER_SECOND_MAX) {
+      this.#suppressedCount++;
+      return;
+    }
+    this.#logger.warn(
+      'access denied',
+      withoutUndefined({ code, why: message, ...actor, leftOut: this.#suppressedCount || undefined }),
+    );
+    this.#suppressedCount = 0;
+  }
+}
+
+function withoutUndefined(fields: object): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
+}

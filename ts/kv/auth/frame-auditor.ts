@@ -1,0 +1,100 @@
+// Recognizes administrative actions among client frames, and writes their outcomes to the audit log.
+import { toJsonBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
+import { decodeError } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
+import { decodeMembersRequest } from '../../proto/members.js';
+import { decodePlacementRequest } from '../../proto/placement.js';
+import { isSystemRequest } from '../../proto/system-frames.js';
+import { decodeUsersRequest, tokenIdFromHash, type UsersRequest } from '../../proto/users.js';
+import type { Caller } from './access-control.js';
+import type { AuditAction } from './audit.js';
+
+/** Tracks the administrative actions of one connection until their responses are sent. */
+export class FrameAuditor {
+  readonly #pendingActions = new Map<number, (outcome: string) => void>();
+  /** Clients poll a compaction job until it finishes. Only the first request is audited. */
+  #lastCompactionJob = -1;
+
+  get isEmpty(): boolean {
+    return this.#pendingActions.size === 0;
+  }
+
+  /** Called before a request frame is served. */
+  onRequest(caller: Caller, frame: Uint8Array): void {
+    try {
+      const action = this.#actionOf(caller, frame);
+      if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      this.#pendingActions.set(
+        readRequestId(frame),
+        caller.beginAudit({ action: 'unreadable', details: { kind: frame[0] } }),
+      );
+    }
+  }
+
+  /** Logs the outcome if `response` completes an audited action, and returns whether it does. */
+  onResponse(response: Uint8Array): boolean {
+    if (this.isEmpty) return false;
+    const requestId = readRequestId(response);
+    this.#pendingActions.get(requestId)?.(response[0] === FRAME.error ? decodeError(frameBody(response)).code : 'ok');
+    return this.#pendingActions.delete(requestId);
+  }
+
+  /**
+   * Logs all pending actions with the outcome `unknown`. The caller has disconnected, but the actions may still
+   * complete.
+   */
+  abandon(): void {
+    for (const logOutcome of this.#pendingActions.values()) logOutcome('unknown');
+    this.#pendingActions.clear();
+  }
+
+  #actionOf(caller: Caller, frame: Uint8Array): AuditAction | undefined {
+    switch (frame[0]) {
+      case FRAME.members: {
+        const request = decodeMembersRequest(frameBody(frame));
+        return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, 'list');
+      }
+      case FRAME.placement: {
+        const request = decodePlacementRequest(frameBody(frame));
+        const readableKey = 'key' in request && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
+        return changeAction('shards', { ...request, ...readableKey }, 'shards');
+      }
+      case FRAME.users:
+        return userAction(decodeUsersRequest(frameBody(frame)));
+      case FRAME.backup:
+        return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { action: 'backup' } : undefined;
+      case FRAME.compact: {
+        const previousJob = this.#lastCompactionJob;
+        this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
+        return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
+      }
+      case FRAME.write: {
+        const { authenticated, admin } = caller.whoami;
+        return authenticated && admin && isSystemRequest(FRAME.write, frameBody(frame))
+          ? { action: 'rows.write' }
+          : undefined;
+      }
+      default:
+        return undefined;
+    }
+  }
+}
+
+/** Returns the audit action for a request, or undefined if its operation is `readOnlyOperation`. */
+function changeAction(
+  subject: string,
+  { type, ...details }: { readonly type: string },
+  readOnlyOperation: string,
+): AuditAction | undefined {
+  return type === readOnlyOperation ? undefined : { action: `${subject}.${type}`, details };
+}
+
+function userAction(request: UsersRequest): AuditAction | undefined {
+  if (!('change' in request)) return undefined;
+  const { type, change: _, hash, ...details } = { hash: '', ...request };
+  return { action: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
+}

@@ -1,0 +1,80 @@
+// Computes the permissions that a client frame requires. A frame is authorized or rejected as a whole.
+import { compareBytes } from '../../base/bytes.js';
+import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
+import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
+import { decodeCrossShardSnapshotRequest, decodeRange } from '../../proto/cross-shard-snapshot.js';
+import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
+import { decodeMembersRequest } from '../../proto/members.js';
+import { decodePlacementRequest } from '../../proto/placement.js';
+import { decodeReadKeys, decodeReadSummary } from '../../proto/read-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
+import { isSystemRequest } from '../../proto/system-frames.js';
+import { decodeUsersRequest } from '../../proto/users.js';
+import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission } from './access-control.js';
+
+const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
+const KEYLESS_COMMANDS = kinds('register', 'transact');
+const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
+const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
+/**
+ * The change kinds whose key is an ordinary data key. Redis pub/sub messages and lock grants are also in the change
+ * log, but their keys do not identify the recipient, so watching them requires read access to all keys.
+ */
+const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
+
+/** @throws EraftError ERAFT_BAD_REQUEST */
+export function framePermissions(frame: Uint8Array): readonly Permission[] {
+  const { kind, group } = readFrameHeader(frame);
+  const body = frameBody(frame);
+  if (isSystemRequest(kind, body)) return [ADMIN];
+  switch (kind) {
+    case FRAME.hello:
+    case FRAME.shards:
+    case FRAME.closeReadSnapshot:
+      return [];
+    case FRAME.write:
+      return decodeCommands(body)
+        .filter((command) => !KEYLESS_COMMANDS.has(command.kind))
+        .map(commandPermission);
+    case FRAME.read: {
+      const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
+      return decodeReadSummary(body).linearizable ? permissions : asStaleReads(permissions);
+    }
+    case FRAME.scan: {
+      const { first, end, linearizable } = decodeScanRequest(body);
+      return [{ right: 'read', keys: { first, end }, isStale: !linearizable }];
+    }
+    case FRAME.crossShardSnapshot: {
+      const request = decodeCrossShardSnapshotRequest(body);
+      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: decodeRange(range) }));
+      return request.type === 'close' ? [] : [ADMIN];
+    }
+    case FRAME.watch:
+      return watchPermissions(decodeChangeRequest(body, group));
+    case FRAME.status:
+      return [OBSERVE];
+    case FRAME.members:
+      return [decodeMembersRequest(body).type === 'list' ? OBSERVE : ADMIN];
+    case FRAME.placement:
+      return [decodePlacementRequest(body).type === 'shards' ? OBSERVE : ADMIN];
+    case FRAME.users:
+      return decodeUsersRequest(body).type === 'whoami' ? [] : [ADMIN];
+    default:
+      return [ADMIN];
+  }
+}
+
+function commandPermission({ kind, key, value }: DecodedCommand): Permission {
+  if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
+  if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
+  return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
+}
+
+function watchPermissions({ first, end, nextUnsentKey, kinds }: ChangeRequest): Permission[] {
+  const range: Permission = { right: 'read', keys: (kinds & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS };
+  if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
+  // A lock waiter watches the secret id of its own lock request instead of a data key, so it needs no permission.
+  const isOwnLockGrant =
+    kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+  return isOwnLockGrant ? [] : [range];
+}

@@ -1,0 +1,74 @@
+// Handles join requests, which arrive on the peer port from nodes that are not members yet.
+import { EraftError } from '../../base/errors.js';
+import { encodeError } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
+import { decodeJoinToken, decodeMembersRequest } from '../../proto/members.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { JoinRequest } from '../../transport/network.js';
+import type { Requester } from '../requester.js';
+import type { AccessControl, Caller } from './access-control.js';
+import { FrameAuditor } from './frame-auditor.js';
+import { framePermissions } from './frame-permissions.js';
+
+interface Service {
+  readonly access: AccessControl;
+  handle(frame: Uint8Array, requester: Requester): void;
+}
+
+/**
+ * Serves a frame from a joining node. Only a join request is accepted.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
+export function handleJoinRequest(service: Service, frame: Uint8Array, connection: JoinRequest): void {
+  const { kind, group, request } = readFrameHeader(frame);
+  const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
+  if (membersRequest?.type !== 'join') throw malformed('a request other than join on the peer port');
+  const caller = connection.node
+    ? authenticateByCertificate(service, connection.node, membersRequest.id)
+    : authenticateByToken(service, frame);
+  if (EraftError.is(caller)) connection.respond(encodeError(caller, group, request));
+  else dispatchAudited(service, frame, connection, caller);
+}
+
+function dispatchAudited(service: Service, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+  const auditor = new FrameAuditor();
+  auditor.onRequest(caller, frame);
+  service.handle(frame, {
+    get alive() {
+      if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so a disconnect is detected here
+      return connection.isOpen;
+    },
+    reply: (response) => {
+      if (response[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
+      auditor.onResponse(response);
+      connection.respond(response);
+    },
+  });
+}
+
+/** A node certificate allows its holder to join only under the node id that the certificate names. */
+function authenticateByCertificate(
+  { access }: Service,
+  node: number,
+  requestedId: number | undefined,
+): Caller | EraftError {
+  if (requestedId === node) return access.callerForNode(node);
+  return new EraftError(
+    'ERAFT_TLS',
+    `cannot join: the certificate is for node ${node}, but the request names a different node id`,
+  );
+}
+
+function authenticateByToken({ access }: Service, frame: Uint8Array): Caller | EraftError {
+  const secret = decodeJoinToken(frameBody(frame));
+  const caller = access.authenticate({
+    protocol: 'peer',
+    socket: {},
+    credentials: secret ? { user: '', secret } : undefined,
+  });
+  if (EraftError.is(caller)) return caller;
+  const error = caller.authorize(framePermissions, frame);
+  caller.close();
+  return error ?? caller;
+}

@@ -1,0 +1,72 @@
+// Per-user limits on one node, summed over all of the user's connections.
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import type { UserLimits } from '../../proto/users.js';
+
+const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
+type CountedResource = 'connections' | 'watches';
+
+/**
+ * A user's rate limits and resource limits. A request is admitted while any of the current second's budget remains, and
+ * may overdraw it. So no request is too large to be served eventually.
+ */
+export class Quota {
+  readonly #name: string;
+  readonly #limits: UserLimits;
+  readonly #clock: Clock;
+  readonly #used = { requestsPerSecond: 0, bytesPerSecond: 0, connections: 0, watches: 0 };
+  #refilledAt: number;
+
+  constructor(name: string, limits: UserLimits, clock: Clock) {
+    this.#name = name;
+    this.#limits = limits;
+    this.#clock = clock;
+    this.#refilledAt = clock.now();
+  }
+
+  /** Refills the rate budgets. Returns ERAFT_OVERLOADED if one of them is exhausted. */
+  checkRates(): EraftError | undefined {
+    const now = this.#clock.now();
+    const seconds = (now - this.#refilledAt) / 1000;
+    this.#refilledAt = now;
+    for (const rate of RATES) this.#used[rate] = Math.max(0, this.#used[rate] - seconds * (this.#limits[rate] ?? 0));
+    return this.checkLimit('requestsPerSecond', 1) ?? this.checkLimit('bytesPerSecond', 1);
+  }
+
+  checkLimit(resource: keyof UserLimits, additional: number): EraftError | undefined {
+    const limit = this.#limits[resource];
+    if (limit === undefined || this.#used[resource] + additional <= limit) return undefined;
+    return new EraftError(
+      'ERAFT_OVERLOADED',
+      `${this.#name} has reached a quota on this node: ${resource} is limited to ${limit}`,
+    );
+  }
+
+  charge(requests: number, bytes: number): void {
+    this.#used.requestsPerSecond += requests;
+    this.#used.bytesPerSecond += bytes;
+  }
+
+  /** @param delta - Positive to acquire resources, negative to release them. */
+  adjustCount(resource: CountedResource, delta: number): void {
+    this.#used[resource] += delta;
+  }
+}
+
+/**
+ * Tracks one user's use of the resource pools that all users of a node share. A user may hold at most three times the
+ * amount that remains free, so capacity is always left for other users.
+ */
+export class FairShare {
+  readonly #usedByPool = new Map<object, number>();
+
+  /** Returns how much of `pool` must remain free, given this user's current usage. */
+  requiredReserve(pool: object): number {
+    return (this.#usedByPool.get(pool) ?? 0) / 3;
+  }
+
+  /** @param delta - Positive to acquire resources, negative to release them. */
+  adjustUsage(pool: object, delta: number): void {
+    this.#usedByPool.set(pool, (this.#usedByPool.get(pool) ?? 0) + delta);
+  }
+}

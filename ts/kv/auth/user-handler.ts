@@ -1,0 +1,139 @@
+import { EraftError } from '../../base/errors.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { encodeJson } from '../../proto/json-frames.js';
+import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
+import { Accounts } from './accounts.js';
+import { AuditLog } from './audit.js';
+import { UserRefresher } from './user-refresher.js';
+import { UserStore } from './user-store.js';
+import { applyUserChange, toUser, type UserTable } from './user-table.js';
+
+export interface UserOptions {
+  readonly auth: boolean;
+  readonly rootToken: string | undefined;
+  /** The access policy of a node without `auth`. Default: every caller may do everything. */
+  readonly policy: AccessPolicy | undefined;
+  /** The wall clock that decides token expiry. */
+  readonly unixMs: () => number;
+}
+
+/** Sends a request to a peer. Returns false if the peer is unreachable. */
+type SendToPeer = (frame: Uint8Array, requester: Requester, to: number) => boolean;
+type UserChangeRequest = UserChange & { readonly change: string };
+
+const QUEUED_CHANGES_MAX = 256;
+
+/**
+ * Handles requests about users, on any node.
+ *
+ * SAFETY: concurrent and retried user changes.
+ * Claim:   each change is applied once and does not undo another change. In particular, a revoked token stays revoked.
+ * Why:     the table is replaced by a compare-and-swap on its revision, and it lists the ids of its recent changes. The
+ *          caller is revalidated against the same table version, so a user cannot make a change after the change that
+ *          removed it.
+ * Tested:  test/auth/cluster.test.ts
+ */
+export class UserHandler {
+  readonly access: AccessControl;
+  readonly #context: KvContext;
+  readonly #userStore: UserStore;
+  readonly #refresher: UserRefresher | undefined;
+  readonly #unixMs: () => number;
+  readonly #sendToPeer: SendToPeer;
+  /** The tail of the queue that serializes user changes on this node. Never rejects. */
+  #queueTail: Promise<unknown> = Promise.resolve();
+  #queuedCount = 0;
+
+  constructor(context: KvContext, { auth, rootToken, policy, unixMs }: UserOptions, sendToPeer: SendToPeer) {
+    const accounts = auth ? new Accounts(rootToken, context.clock, unixMs) : undefined;
+    this.access = new AccessControl(
+      accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
+      new AuditLog(context.logger, context.clock),
+    );
+    this.#context = context;
+    this.#userStore = new UserStore(context);
+    this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
+    this.#unixMs = unixMs;
+    this.#sendToPeer = sendToPeer;
+  }
+
+  tick(now: number): void {
+    this.#refresher?.tick(now);
+  }
+
+  /** @throws EraftError ERAFT_BAD_REQUEST */
+  handle(body: Uint8Array, pending: PendingRequest): void {
+    this.#execute(decodeUsersRequest(body), pending).then(
+      (response) => pending.reply(encodeJson(response, FRAME.usersReply, pending.group, pending.requestId)),
+      (cause) => {
+        const error = EraftError.is(cause)
+          ? cause
+          : new EraftError('ERAFT_FAILED', String(cause), { outcome: 'unknown' });
+        this.#context.reject(pending, error);
+      },
+    );
+  }
+
+  async #execute(request: UsersRequest, pending: PendingRequest): Promise<object> {
+    if ('change' in request) {
+      const { users } = await this.#enqueue(() => this.#applyChange(request, pending));
+      await this.#refreshAllNodes();
+      return { users: users.filter(({ name }) => name === request.name).map(toUser) };
+    }
+    if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
+    if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
+    await this.#refresher?.refresh();
+    return {};
+  }
+
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
+    if (this.#queuedCount >= QUEUED_CHANGES_MAX)
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `too many user changes are queued (limit: ${QUEUED_CHANGES_MAX}). Retry later`,
+      );
+    this.#queuedCount++;
+    const result = this.#queueTail.then(task).finally(() => this.#queuedCount--);
+    this.#queueTail = result.catch(() => undefined);
+    return result;
+  }
+
+  async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
+    pending.isAdminChange = true;
+    pending.dispatchState = 'in-doubt';
+    while (!pending.releaseIfAbandoned()) {
+      const { revision, table } = await this.#userStore.readLatest();
+      if (table.changes.includes(request.change)) return table;
+      this.#refresher?.loadIfNewer({ revision, table });
+      if (pending.requester.caller?.isClosed)
+        throw new EraftError(
+          'ERAFT_FORBIDDEN',
+          'the token or the rights of the caller changed while the request was waiting',
+        );
+      const updatedTable = applyUserChange(table, request, this.#unixMs());
+      if (await this.#userStore.compareAndSwap(revision, updatedTable)) return updatedTable;
+    }
+    throw new EraftError(
+      'ERAFT_TIMEOUT',
+      'the user change was abandoned: the request timed out or the client disconnected',
+    );
+  }
+
+  /**
+   * Makes all nodes reload the user table, so that a change is in force before its response is sent. A node that does
+   * not respond in time learns of the change from its log.
+   */
+  async #refreshAllNodes(): Promise<void> {
+    const { id, ids } = this.#context.multiRaft.membership;
+    const requestRefresh = (node: number): Promise<void> =>
+      new Promise((resolve) => {
+        const frame = encodeJson({ what: 'refresh' }, FRAME.users, META_GROUP, 0);
+        if (!this.#sendToPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
+      });
+    await Promise.allSettled([this.#refresher?.refresh(), ...ids.filter((node) => node !== id).map(requestRefresh)]);
+  }
+}

@@ -1,0 +1,135 @@
+// The user table, which is stored as one JSON value, and the changes that can be applied to it.
+import { EraftError } from '../../base/errors.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import {
+  NO_RIGHTS,
+  type Rights,
+  type TokenInfo,
+  tokenIdFromHash,
+  type User,
+  type UserChange,
+  validateRights,
+  validateUserName,
+} from '../../proto/users.js';
+
+interface StoredToken extends Omit<TokenInfo, 'id'> {
+  readonly hash: string;
+}
+
+export interface StoredUser {
+  readonly name: string;
+  readonly rights: Rights;
+  readonly tokens: readonly StoredToken[];
+}
+
+export interface UserTable {
+  readonly users: readonly StoredUser[];
+  /** The ids of the most recent changes, used to detect retries. */
+  readonly changes: readonly string[];
+}
+
+export const NO_USERS: UserTable = { users: [], changes: [] };
+/** The user name of a caller that presents a node's root token. */
+export const ROOT = 'root';
+
+/** `default` is the user name that Redis clients send when none is configured. */
+const RESERVED_NAMES = [ROOT, 'anybody', 'default'];
+const TOKENS_MAX = 16;
+const CHANGE_IDS_KEPT = 1_024;
+/** The remainder of the value is reserved for change ids, so a change that removes a user or token always fits. */
+const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
+
+export function toTokenInfo({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
+  return { id: tokenIdFromHash(hash), createdAt, expiresAt };
+}
+
+export function toUser({ name, rights, tokens }: StoredUser): User {
+  return { name, ...rights, tokens: tokens.map(toTokenInfo) };
+}
+
+/** Returns undefined if `row` is not a valid user table. */
+export function decodeUserTable(row: Uint8Array): UserTable | undefined {
+  try {
+    const { users, changes }: UserTable = JSON.parse(Buffer.from(row).toString());
+    const normalizeToken = ({ hash, createdAt, expiresAt }: StoredToken): StoredToken => ({
+      hash: String(hash),
+      createdAt: Number(createdAt),
+      expiresAt: expiresAt === null ? null : Number(expiresAt) || 0,
+    });
+    const validatedUsers = users.map(({ name, rights, tokens }) => ({
+      name: validateUserName(name),
+      rights: { ...NO_RIGHTS, ...validateRights(rights) },
+      tokens: tokens.map(normalizeToken),
+    }));
+    return { users: validatedUsers, changes: changes.map(String) };
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns the table that results from applying `request`.
+ *
+ * @param now - Unix time in milliseconds.
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
+export function applyUserChange(
+  table: UserTable,
+  request: UserChange & { readonly change: string },
+  now: number,
+): UserTable {
+  const others = table.users.filter(({ name }) => name !== request.name);
+  const users = others.concat(applyChangeToUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
+  if (Buffer.byteLength(JSON.stringify(users)) > USERS_BYTES_MAX)
+    throwBadRequest(`the user table would exceed its limit of ${USERS_BYTES_MAX} bytes. Remove users or tokens first`);
+  return { users, changes: [...table.changes, request.change].slice(-CHANGE_IDS_KEPT) };
+}
+
+function applyChangeToUser({ users }: UserTable, request: UserChange, now: number): StoredUser | undefined {
+  const { name } = request;
+  const user = users.find((candidate) => candidate.name === name);
+  if (RESERVED_NAMES.includes(name)) throwBadRequest(`the name ${name} is reserved: choose another`);
+  if (user === undefined) {
+    if (request.type !== 'add') throwBadRequest(`user ${name} does not exist`);
+    return { name, rights: { ...NO_RIGHTS, ...request.rights }, tokens: [] };
+  }
+  switch (request.type) {
+    case 'add':
+      return throwBadRequest(`user ${name} already exists`);
+    case 'update':
+      return { ...user, rights: { ...user.rights, ...request.rights } };
+    case 'remove':
+      return undefined;
+    case 'issue':
+      if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash)))
+        throwBadRequest('the token is already in use');
+      return { ...user, tokens: tokensAfterIssue(user, request, now) };
+    case 'revoke': {
+      const tokens = user.tokens.filter(({ hash }) => tokenIdFromHash(hash) !== request.id);
+      return tokens.length < user.tokens.length
+        ? { ...user, tokens }
+        : throwBadRequest(`${name} has no token ${request.id}`);
+    }
+  }
+}
+
+/** Returns the user's tokens with the new token added and expired tokens removed. */
+function tokensAfterIssue(
+  user: StoredUser,
+  request: UserChange & { readonly type: 'issue' },
+  now: number,
+): StoredToken[] {
+  const { hash, ttlMs, retireMs } = request;
+  const withRetirement = (token: StoredToken): StoredToken =>
+    retireMs === undefined
+      ? token
+      : { ...token, expiresAt: Math.min(now + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
+  const kept = user.tokens.map(withRetirement).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
+  if (kept.length >= TOKENS_MAX)
+    throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
+  return [...kept, { hash, createdAt: now, expiresAt: ttlMs === undefined ? null : now + ttlMs }];
+}
+
+function throwBadRequest(message: string): never {
+  throw new EraftError('ERAFT_BAD_REQUEST', message);
+}

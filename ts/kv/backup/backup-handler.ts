@@ -1,0 +1,172 @@
+import { EraftError } from '../../base/errors.js';
+import { type BackupRequest, END_OF_BACKUP, encodeBackupReply } from '../../proto/backup-frames.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import type { BackupSource, ByteStream } from './backup-source.js';
+
+/** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
+const BACKUPS_MAX = 8;
+
+/**
+ * A backup is closed after this long without a request. It is closed sooner if its slot is needed and its client has
+ * disconnected.
+ */
+const IDLE_TIMEOUT_MS = 60_000;
+/** When slots are needed, a client may keep only one backup that has been idle for this long. */
+const EVICTION_IDLE_MS = 2_000;
+
+/** A part is sent once it has at least this many bytes. */
+const PART_BYTES = 512 * 1024;
+
+/** The state of one backup, from its first request to its last. */
+class BackupSession {
+  readonly isSingleShard: boolean;
+  lastRequestAt = 0;
+  /** The sender of the most recent request. */
+  requester: Requester | null = null;
+  /** The most recent request. It reports `#timeoutReason` if it times out. */
+  #lastRequest: PendingRequest | null = null;
+  #timeoutReason: string | null = null;
+  /** True once all data has been read. The session is kept in case the last response was lost. */
+  isFinished = false;
+  readonly #source: ByteStream;
+  #nextPart = 0;
+  #lastPart: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
+
+  constructor(bytes: ByteStream, isSingleShard: boolean) {
+    this.isSingleShard = isSingleShard;
+    this.#source = bytes;
+  }
+
+  /**
+   * Returns the next part, or the previous part again for a retry.
+   *
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other part number.
+   */
+  getPart(partNumber: number): Promise<Uint8Array> {
+    if (partNumber === this.#nextPart) {
+      this.#nextPart++;
+      this.#lastPart = this.#readPart();
+    } else if (partNumber !== this.#nextPart - 1) return Promise.reject(backupLostError());
+    return this.#lastPart;
+  }
+
+  onRequest(pending: PendingRequest, now: number): void {
+    this.lastRequestAt = now;
+    this.requester = pending.requester;
+    this.#lastRequest = pending;
+    pending.timeoutReason = this.#timeoutReason;
+  }
+
+  setTimeoutReason(reason: string | null): void {
+    this.#timeoutReason = reason;
+    if (this.#lastRequest !== null) this.#lastRequest.timeoutReason = reason;
+  }
+
+  close(): void {
+    this.#source.return().catch(() => undefined); // ignore a failure of the read that is still in progress
+  }
+
+  async #readPart(): Promise<Uint8Array> {
+    const chunks: Uint8Array[] = [];
+    for (let bytes = 0; bytes < PART_BYTES; ) {
+      const { value } = await this.#source.next();
+      if (value === undefined) break;
+      chunks.push(value);
+      bytes += value.length;
+    }
+    this.isFinished = chunks.length === 0;
+    return Buffer.concat(chunks);
+  }
+}
+
+/** Serves backups in parts: whole backups to clients, and single shards to peers that are assembling a backup. */
+export class BackupHandler {
+  readonly #context: KvContext;
+  readonly #source: BackupSource;
+  readonly #sessions = new Map<number, BackupSession>();
+
+  constructor(context: KvContext, bytes: BackupSource) {
+    this.#context = context;
+    this.#source = bytes;
+  }
+
+  /** Handles a backup request that is addressed to this node, or to no particular node. */
+  handle({ backup: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
+    const { clock, multiRaft } = this.#context;
+    const respond = (data: Uint8Array): void =>
+      pending.reply(encodeBackupReply({ node: multiRaft.membership.id, data }, pending.group, pending.requestId));
+    if (chunkIndex === END_OF_BACKUP) {
+      this.#closeSession(id);
+      respond(new Uint8Array(0));
+      return;
+    }
+    const backup = this.#sessions.get(id) ?? this.#openSession(id, chunkIndex, crossShardSnapshotId, pending.group);
+    backup.onRequest(pending, clock.now());
+    backup.getPart(chunkIndex).then(respond, (error: EraftError) => {
+      this.#closeSession(id);
+      this.#context.reject(pending, error);
+    });
+  }
+
+  /** Closes idle backups. Called on every tick. */
+  sweep(now: number): void {
+    for (const [id, { lastRequestAt }] of this.#sessions)
+      if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
+  }
+
+  #openSession(id: number, part: number, snapshotId: number, group: number): BackupSession {
+    if (part !== 0) throw backupLostError();
+    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) this.#evictIdle();
+    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) {
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`,
+      );
+    }
+    const isWanted = (): boolean => this.#sessions.get(id) === backup;
+    const metaGroup = this.#context.multiRaft.group.id;
+    const onShard = (shard: number): void =>
+      backup.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
+    const backup: BackupSession = new BackupSession(
+      snapshotId === 0 ? this.#source.streamAll(isWanted, onShard) : this.#source.streamLocalShard(snapshotId, group),
+      snapshotId !== 0,
+    );
+    this.#sessions.set(id, backup);
+    return backup;
+  }
+
+  /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
+  #evictIdle(): void {
+    const now = this.#context.clock.now();
+    const idleRequesters = new Set<Requester | null>();
+    for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#sessions) {
+      const isIdle = !isSingleShard && !isFinished && now - lastRequestAt > EVICTION_IDLE_MS;
+      if (requester?.alive === false || (isIdle && idleRequesters.has(requester))) this.#closeSession(id);
+      else if (isIdle) idleRequesters.add(requester);
+    }
+  }
+
+  /**
+   * Counts the unfinished backups of one kind. Whole backups wait for single shards from other nodes, so the two kinds
+   * have separate limits to avoid a deadlock.
+   */
+  #activeCount(isSingleShard: boolean): number {
+    return [...this.#sessions.values()].filter((backup) => !backup.isFinished && backup.isSingleShard === isSingleShard)
+      .length;
+  }
+
+  #closeSession(id: number): void {
+    this.#sessions.get(id)?.close();
+    this.#sessions.delete(id);
+  }
+}
+
+function shardTimeoutReason(shard: number): string {
+  return `the backup needs shard ${shard}, which is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
+}
+
+function backupLostError(): EraftError {
+  return new EraftError('ERAFT_SNAPSHOT_LOST', 'this node no longer has the backup in progress. Start a new backup');
+}

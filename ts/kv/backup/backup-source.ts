@@ -1,0 +1,191 @@
+import { EraftError } from '../../base/errors.js';
+import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest } from '../../proto/backup-frames.js';
+import { FRAME } from '../../proto/frame.js';
+import { decodeScanPage } from '../../proto/scan-frames.js';
+import { holdsSystemKeys } from '../../proto/snapshot-header.js';
+import { UserStore } from '../auth/user-store.js';
+import type { KvContext } from '../context.js';
+import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
+import { awaitResponse } from '../responses.js';
+import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
+import type { SnapshotHandler } from './snapshot-handler.js';
+
+/** The delay before a failed request is retried. */
+const RETRY_MS = 200;
+
+/** How long a revision probe may wait for a leader, or for the local replica to catch up. */
+const PROBE_TIMEOUT_MS = 60_000;
+
+/** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
+const PEER_RETRY_TIMEOUT_MS = 4_000;
+
+const EMPTY_BYTES = new Uint8Array(0);
+const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
+
+export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
+
+/**
+ * Produces the bytes of a backup: the concatenated snapshots of all shards. In a split store that has users, the meta
+ * group's snapshot comes first.
+ *
+ * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
+ * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
+ * Why:     a split store is read from a cross-shard snapshot of all keys (cross-shard-snapshot/coordinator.ts). For an unsplit store, a
+ *          linearizable scan returns the revision that the leader has applied. The snapshot starts once the local
+ *          replica has applied that revision, and is accepted as the whole backup only if its header shows that it has
+ *          all keys.
+ * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
+ */
+export class BackupSource {
+  readonly #context: KvContext;
+  readonly #snapshots: SnapshotHandler;
+  readonly #snapshotCoordinator: SnapshotCoordinator;
+
+  constructor(context: KvContext, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
+    this.#snapshotCoordinator = snapshotCoordinator;
+    this.#context = context;
+    this.#snapshots = snapshots;
+  }
+
+  /**
+   * Streams a backup of all shards.
+   *
+   * @param shouldRetry - Called before each retry of an unavailable shard.
+   * @param onShard - Called with the shard that the backup is currently waiting for or reading.
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
+   */
+  async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
+    // No data has been sent yet, so an overload is reported to the client instead of being retried.
+    const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
+    const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetry);
+    if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
+    const { id, shards } = await this.#snapshotCoordinator.acquire([{ first: '', end: '' }], shouldRetry, onShard);
+    try {
+      for (const { group, node } of shards) {
+        onShard(group);
+        const isLocal = node === this.#context.multiRaft.membership.id;
+        const open = (): ByteStream =>
+          isLocal ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node);
+        yield* this.#streamWithRetry(open, (error) => error.code === 'ERAFT_OVERLOADED' && shouldRetry());
+      }
+    } finally {
+      this.#snapshotCoordinator.release(id);
+    }
+  }
+
+  /** Streams one shard from its local read snapshot, which belongs to the cross-shard snapshot `snapshotId`. */
+  streamLocalShard(snapshotId: number, group: number): ByteStream {
+    return this.#snapshots.streamSnapshot(group, snapshotId);
+  }
+
+  /**
+   * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store it is sent only if
+   * there are users.
+   */
+  async *#streamMetaGroup(): ByteStream {
+    const { multiRaft, stateMachine } = this.#context;
+    const group = multiRaft.group.id;
+    const isSplit =
+      stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
+    if (!isSplit) {
+      const minRevision = await this.#probeRevision(
+        revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS),
+      );
+      await this.#probeRevision(
+        revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
+      );
+    } else if (!(await this.#hasUsers())) return;
+    yield* this.#snapshots.streamSnapshot(group);
+  }
+
+  /** Streams a snapshot, and retries failures that occur before its first chunk. Returns the first chunk. */
+  async *#streamWithRetry(
+    open: () => ByteStream,
+    mayRetry: (error: EraftError) => boolean,
+  ): AsyncGenerator<Uint8Array, Uint8Array | undefined, undefined> {
+    for (let firstChunk: Uint8Array | undefined; ; ) {
+      try {
+        for await (const bytes of open()) {
+          firstChunk ??= bytes;
+          yield bytes;
+        }
+        return firstChunk;
+      } catch (error) {
+        if (firstChunk !== undefined || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
+      }
+      await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
+    }
+  }
+
+  /**
+   * Returns whether a user table has been written. Uses the local copy if the meta group has no leader.
+   *
+   * @throws EraftError ERAFT_UNAVAILABLE if this node has not applied the latest user change.
+   */
+  async #hasUsers(): Promise<boolean> {
+    const { multiRaft, stateMachine } = this.#context;
+    const userStore = new UserStore(this.#context);
+    const revision =
+      multiRaft.group.raft.leader === 0 ? await userStore.localRevision() : (await userStore.readLatest()).revision;
+    if (revision === 0) return false;
+    if (stateMachine.keyRange(multiRaft.group.id)?.system === true && (await userStore.localRevision()) >= revision)
+      return true;
+    throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
+  }
+
+  /** Streams one shard, part by part, from the node that holds its read snapshot. */
+  async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
+    const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
+    let isComplete = false;
+    try {
+      for (let chunkIndex = 0; ; chunkIndex++) {
+        const reply = await this.#fetchPart(
+          encodeBackupRequest({ backup, node, chunkIndex, crossShardSnapshotId: snapshotId }, group),
+          chunkIndex,
+        );
+        isComplete = reply.data.length === 0;
+        if (isComplete) return;
+        yield reply.data;
+      }
+    } finally {
+      const closeRequest = encodeBackupRequest({ backup, node, chunkIndex: END_OF_BACKUP }, group);
+      if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
+    }
+  }
+
+  /** Fetches one part. Retries for a while, because no other node has the read snapshot. */
+  async #fetchPart(frame: Uint8Array, part: number): Promise<BackupReply> {
+    const { clock } = this.#context;
+    const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;
+    for (;;) {
+      try {
+        return await this.#request(frame, FRAME.backupChunk, (body) => {
+          const reply = decodeBackupReply(body);
+          return { ...reply, data: reply.data.slice() };
+        });
+      } catch (error) {
+        if (!EraftError.is(error) || !error.retryable) throw error;
+        if (error.code === 'ERAFT_SNAPSHOT_LOST' || (part === 0 && error.code === 'ERAFT_OVERLOADED')) throw error;
+        if (clock.now() > deadline) {
+          throw new EraftError(
+            'ERAFT_SNAPSHOT_LOST',
+            `the backup lost contact with a node that was sending a shard: ${error.message}`,
+            {
+              cause: error,
+            },
+          );
+        }
+      }
+      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
+    }
+  }
+
+  /** Sends a revision probe, and returns the revision in its response. */
+  #probeRevision(frame: Uint8Array): Promise<number> {
+    return this.#request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
+  }
+
+  #request<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
+    return awaitResponse((requester) => this.#context.submit(frame, requester), kind, decode);
+  }
+}

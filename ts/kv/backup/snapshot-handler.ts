@@ -1,0 +1,55 @@
+import { EraftError } from '../../base/errors.js';
+import type { Callback, SnapshotFiles, SnapshotInfo } from '../../multiraft/snapshot/files.js';
+import { META_GROUP } from '../../proto/frame.js';
+
+/** The part of `MultiRaft` that the handler uses. */
+export interface SnapshotProvider {
+  /** Returns undefined if the group has no replica on this node. */
+  snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
+  compact(): Promise<SnapshotInfo>;
+}
+
+/** Creates and streams Raft snapshots for backups and compaction requests. */
+export class SnapshotHandler {
+  readonly #multiRaft: SnapshotProvider;
+
+  constructor(multiRaft: SnapshotProvider) {
+    this.#multiRaft = multiRaft;
+  }
+
+  /** Takes a snapshot of the locally applied state, and compacts the log except for its most recent entries. */
+  compact(): Promise<SnapshotInfo> {
+    return this.#multiRaft.compact();
+  }
+
+  /**
+   * Streams a snapshot of the group's locally applied state. Chunks are read from the store on demand and are not
+   * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call `return`,
+   * as `for await` does.
+   *
+   * @param snapshotId - If nonzero, the cross-shard snapshot to read from. This works even after the group has left
+   *   this node.
+   * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
+   *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
+   */
+  async *streamSnapshot(group: number, snapshotId = 0): AsyncGenerator<Uint8Array, void, undefined> {
+    const files = this.#multiRaft.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
+    if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
+    const stream = await fromCallback<number>((done) => files.openStream(done, { cut: snapshotId, group }));
+    try {
+      for (;;) {
+        const bytes = await fromCallback<Uint8Array>((done) => files.readStream(stream, done));
+        if (bytes.length === 0) return;
+        yield bytes;
+      }
+    } finally {
+      files.closeStream(stream);
+    }
+  }
+}
+
+function fromCallback<T>(start: (done: Callback<T>) => void): Promise<T> {
+  return new Promise((resolve, reject) => {
+    start((error, value) => (value === null ? reject(error) : resolve(value)));
+  });
+}

@@ -1,0 +1,187 @@
+// Handles cross-shard snapshot requests, and tracks the snapshots that clients hold. Clients take no part in the
+// snapshot protocol itself, so a slow client cannot block writes.
+import { EraftError } from '../../base/errors.js';
+import {
+  type CrossShardSnapshot,
+  type CrossShardSnapshotRequest,
+  EMPTY_SNAPSHOT,
+  encodeCrossShardSnapshot,
+  type HexKeyRange,
+} from '../../proto/cross-shard-snapshot.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { decodeReadSummary } from '../../proto/read-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { KvContext } from '../context.js';
+import type { LocalShards } from '../local-shards.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import { asEraftError } from '../responses.js';
+import type { Forwarder } from '../routing/forwarder.js';
+import { PeerRequester } from '../routing/peer-requesters.js';
+import { type SendToPeer, SnapshotCoordinator } from './coordinator.js';
+import { SnapshotParticipant } from './participant.js';
+
+/**
+ * The idle timeout of a short-lived snapshot. It also applies to any snapshot before its first read, because the client
+ * may have given up.
+ */
+const SHORT_IDLE_TIMEOUT_MS = 10_000;
+const CLIENT_REFS_MAX = 4_096;
+
+export interface CrossShardSnapshotDeps {
+  readonly shards: LocalShards;
+  readonly forwarder: Forwarder;
+  readonly sendToPeer: SendToPeer;
+  readonly readSnapshotsMax: number;
+  readonly readSnapshotIdleMs: number;
+}
+
+/** One client's reference to a cross-shard snapshot. */
+interface ClientRef {
+  readonly requester: Requester;
+  readonly isShortLived: boolean;
+  /** The snapshot id. Zero while the snapshot is being created. */
+  id: number;
+  expiresAt: number;
+}
+
+export class CrossShardSnapshotHandler {
+  readonly coordinator: SnapshotCoordinator;
+  readonly #participant: SnapshotParticipant;
+  readonly #context: KvContext;
+  readonly #deps: CrossShardSnapshotDeps;
+  readonly #clientRefs = new Set<ClientRef>();
+
+  constructor(context: KvContext, deps: CrossShardSnapshotDeps) {
+    this.#context = context;
+    this.#deps = deps;
+    this.#participant = new SnapshotParticipant(context, deps.shards.byGroup);
+    this.coordinator = new SnapshotCoordinator(context, this.#participant, deps.sendToPeer);
+  }
+
+  /** @throws ERAFT_BAD_REQUEST */
+  handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
+    const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
+    if (node === 0 && !['open', 'look', 'close'].includes(request.type))
+      throw malformed('a cross-shard snapshot step, which only nodes may send');
+    this.#execute(request, pending, node)
+      .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
+      .catch((error) => this.#context.reject(pending, asEraftError(error)));
+  }
+
+  /** @param node - The requesting node. Zero if the request comes from a client. */
+  async #execute(
+    request: CrossShardSnapshotRequest,
+    pending: PendingRequest,
+    node: number,
+  ): Promise<CrossShardSnapshot> {
+    if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
+    if (request.type === 'look') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
+    if (request.type === 'close') {
+      this.#release(
+        this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
+      );
+      return EMPTY_SNAPSHOT;
+    }
+    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
+  }
+
+  async #open(
+    ranges: readonly HexKeyRange[],
+    isShortLived: boolean,
+    pending: PendingRequest,
+  ): Promise<CrossShardSnapshot> {
+    if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
+    const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
+    this.#admit(ref);
+    const onShard = (group: number): void => {
+      pending.timeoutReason =
+        group === 0
+          ? 'timed out while pausing the shards for a cross-shard snapshot'
+          : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
+    };
+    try {
+      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onShard);
+      ref.id = snapshot.id;
+      ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      return snapshot;
+    } finally {
+      if (ref.id === 0 || pending.releaseIfAbandoned()) this.#release(ref);
+    }
+  }
+
+  /**
+   * A client may open a snapshot only while it holds fewer than remain free. Short-lived snapshots are counted
+   * separately, so that scans cannot starve `getMany`.
+   */
+  #admit(ref: ClientRef): void {
+    const { readSnapshotsMax } = this.#deps;
+    const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
+    const openCount = new Set(sameKind.map(({ id }) => id)).size;
+    const clientCount = sameKind.filter(({ requester }) => requester === ref.requester).length;
+    if (clientCount >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
+      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${clientCount}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
+      throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
+    }
+    this.#clientRefs.add(ref);
+  }
+
+  /**
+   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. The request goes
+   * to the node that pinned the read snapshot, even if the shard has moved since.
+   *
+   * @throws EraftError
+   */
+  tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
+    if (this.#clientRefs.size === 0 && this.#participant.isEmpty) return false;
+    const { multiRaft, clock } = this.#context;
+    const { forwarder, shards, readSnapshotIdleMs } = this.#deps;
+    const body = frameBody(frame);
+    const head = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
+    if (head === null ? pending.kind !== FRAME.scan : !head.isFromCrossShardSnapshot) return false;
+    const id = head?.minRevision ?? decodeScanRequest(body).snapshot;
+    const node =
+      this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
+    if (node === 0) return false;
+    for (const ref of this.#refsOf(pending.requester, id))
+      ref.expiresAt = clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : readSnapshotIdleMs);
+    if (node !== multiRaft.membership.id) {
+      if (!pending.isLeaderOnly && forwarder.forward(frame, pending, node)) return true;
+      throw new EraftError(
+        'ERAFT_SNAPSHOT_LOST',
+        `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
+      );
+    }
+    // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
+    // every node has.
+    if (head === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
+    else shards.metaShard.reads.addRead(body, { ...head, minRevision: -1 }, pending);
+    return true;
+  }
+
+  /** Called in each turn. Returns whether it requested an apply. */
+  afterApply(): boolean {
+    return this.#participant.afterApply();
+  }
+
+  tick(now: number): void {
+    for (const ref of this.#clientRefs)
+      if (ref.id !== 0 && (!ref.requester.alive || now > ref.expiresAt)) this.#release(ref);
+    this.coordinator.tick(now);
+    this.#participant.tick(now);
+  }
+
+  close(error: EraftError): void {
+    this.coordinator.close(error);
+    this.#participant.close(error);
+  }
+
+  #refsOf(requester: Requester, id: number): ClientRef[] {
+    return id === 0 ? [] : [...this.#clientRefs].filter((ref) => ref.id === id && ref.requester === requester);
+  }
+
+  #release(ref: ClientRef | undefined): void {
+    if (ref !== undefined && this.#clientRefs.delete(ref)) this.coordinator.release(ref.id);
+  }
+}

@@ -1,0 +1,83 @@
+import type { KeySpan, LoadMeter } from './load-meter.js';
+import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js';
+
+/**
+ * The number of periods for which the load must exceed the limit: one to detect it, one to choose a split key, and one
+ * to verify that key.
+ */
+export const LOAD_PERIODS = 3;
+const SAMPLE_MIN = 16;
+/**
+ * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
+ * single-shard ones.
+ */
+const CROSS_SHARD_FRACTION_MAX = 0.1;
+
+/** Measures one shard's load in periods, and decides whether and where to split it. */
+export class LoadSplitCheck {
+  readonly #meter: LoadMeter;
+  readonly #containsKey: (key: string) => boolean;
+  #periodStart: number;
+  #operationsAtPeriodStart: number;
+  #previousSample: readonly KeySpan[] = [];
+
+  /** @param containsKey - Returns whether a key belongs to the shard. */
+  constructor(meter: LoadMeter, containsKey: (key: string) => boolean, now: number) {
+    this.#meter = meter;
+    this.#containsKey = containsKey;
+    this.#periodStart = now;
+    this.#operationsAtPeriodStart = meter.operations;
+    meter.finishSample();
+  }
+
+  get periodStart(): number {
+    return this.#periodStart;
+  }
+
+  /**
+   * Ends the current period. Returns null if the load is within `limit` operations per second, or has not exceeded it
+   * for long enough.
+   */
+  endPeriod(now: number, limit: number): SplitDecision | null {
+    const count = this.#meter.operations - this.#operationsAtPeriodStart;
+    const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
+    const previousSample = this.#previousSample;
+    const currentSample = this.#meter.finishSample().flatMap((span) => {
+      // A transaction may include keys of other shards.
+      const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
+      return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
+    });
+    this.#periodStart = now;
+    this.#operationsAtPeriodStart += count;
+    this.#previousSample = isOverLimit ? currentSample : [];
+    if (!isOverLimit) return null;
+    this.#meter.startSample(count);
+    return Math.min(previousSample.length, currentSample.length) < SAMPLE_MIN
+      ? null
+      : chooseSplitKey(previousSample, currentSample);
+  }
+}
+
+/**
+ * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. A single sample always
+ * has a median, even if the hot range moves.
+ */
+function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: readonly KeySpan[]): SplitDecision {
+  const keys = previousSample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
+  const key = findSplitKey(keys.map((sampledKey) => ({ key: sampledKey, weight: 1 })));
+  if (key === undefined)
+    return {
+      reason:
+        'most of the load is on one key or one scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
+    };
+  const fractionBelow = currentSample.filter(({ maxKey }) => maxKey < key).length / currentSample.length;
+  const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;
+  if (1 - fractionBelow - fractionAbove > CROSS_SHARD_FRACTION_MAX)
+    return { reason: 'many transactions would span both halves. Give keys that change together a common prefix' };
+  if (Math.abs(fractionBelow - fractionAbove) > 2 * MAX_DEVIATION)
+    return {
+      reason:
+        'the hot range moves through the key space, so one half would receive all of the load. Do not start keys with a timestamp or a counter',
+    };
+  return { key };
+}

@@ -1,0 +1,115 @@
+import { toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { MiB, UINT32_MAX } from '../../base/limits.js';
+import type { KvContext } from '../context.js';
+import type { LoadMeter } from './load-meter.js';
+import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
+
+/**
+ * The amount of data that may be in memtables, where RocksDB's size estimate does not see it. If the size limit is
+ * smaller, the estimate never rules out a scan.
+ */
+const MEMTABLE_SLACK_BYTES = 64 * MiB;
+/** The distance between candidate split keys, as a fraction of the size limit. */
+const SPAN_FRACTION = 1 / 64;
+/** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
+const SCAN_FACTOR_MAX = 1.5;
+/** A shard is scanned again only after it has grown by at least this fraction of the size limit. */
+const RESCAN_GROWTH_FRACTION = 1 / 4;
+/** After each span of keys, the scan sleeps for this multiple of the time that the span took. */
+const THROTTLE_FACTOR = 3;
+const THROTTLE_MS_MAX = 100;
+
+/** RocksDB's size estimate, and the written bytes that the load meter has counted. */
+interface SizeIndicators {
+  readonly estimate: number;
+  readonly written: number;
+}
+
+// SAFETY: shards are never merged, and the size estimate includes dead data until RocksDB compacts it.
+// Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
+//          measured.
+// Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
+// Tested:  test/scenarios/shards/auto-split.test.ts
+/** Measures one shard's size, and decides whether and where to split it. */
+export class SizeSplitCheck {
+  readonly #context: KvContext;
+  readonly #group: number;
+  readonly #meter: LoadMeter;
+  readonly #limit: number;
+  /** The values at the last two checks. Writes that were counted after the earlier check may not be applied yet. */
+  #recentIndicators: readonly [SizeIndicators, SizeIndicators];
+  /** A new scan is due when either indicator reaches its value here. */
+  #rescanThreshold: SizeIndicators = { estimate: 0, written: 0 };
+
+  constructor(context: KvContext, group: number, meter: LoadMeter, limit: number) {
+    this.#context = context;
+    this.#group = group;
+    this.#meter = meter;
+    this.#limit = limit;
+    const zero = { estimate: 0, written: 0 };
+    this.#recentIndicators = [zero, zero];
+  }
+
+  /**
+   * Returns `small` if the shard is clearly within the limit, `known` if it has changed too little since the last scan,
+   * and `due` if it needs a scan.
+   */
+  checkEstimate(estimate: number): 'small' | 'known' | 'due' {
+    const written = this.#meter.writtenBytes;
+    this.#recentIndicators = [this.#recentIndicators[1], { estimate, written }];
+    if (estimate + MEMTABLE_SLACK_BYTES < this.#limit) return 'small';
+    return written >= this.#rescanThreshold.written || estimate >= this.#rescanThreshold.estimate ? 'due' : 'known';
+  }
+
+  /**
+   * Scans the shard on the read threads, with throttling. Returns null if the shard is within the limit, or if
+   * `isWanted` returns false.
+   */
+  async measure(start: string, isWanted: () => boolean): Promise<SplitDecision | null> {
+    const [{ written }, { estimate }] = this.#recentIndicators;
+    const spanBytes = Math.ceil(SPAN_FRACTION * this.#limit);
+    const spans: WeightedKey[] = [];
+    let bytes = 0;
+    for (let first = start; bytes < SCAN_FACTOR_MAX * this.#limit; ) {
+      if (!isWanted()) return null;
+      const span = await this.#measureSpan(first, spanBytes);
+      if (span === null) break;
+      const shortSpan = (spans.at(-1)?.weight ?? spanBytes) < spanBytes ? spans.pop() : undefined;
+      spans.push({ key: span.key, weight: span.weight + (shortSpan?.weight ?? 0) });
+      bytes += span.weight;
+      first = `${span.key}\0`;
+    }
+    const isOverLimit = bytes > this.#limit;
+    const key = isOverLimit ? findSplitKey(spans) : undefined;
+    if (key !== undefined) return { key };
+    const growth = Math.max(this.#limit - bytes, RESCAN_GROWTH_FRACTION * this.#limit);
+    this.#rescanThreshold = { written: written + growth, estimate: estimate + growth + MEMTABLE_SLACK_BYTES };
+    return isOverLimit ? { reason: 'a single value is larger than half of the size limit. Raise the limit' } : null;
+  }
+
+  /**
+   * Scans about `bytes` bytes from `first`. Returns the last key and the exact size of that span, or null if no key is
+   * left.
+   */
+  #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
+    const { multiRaft, stateMachine, clock } = this.#context;
+    const startedAt = clock.now();
+    return new Promise((resolve, reject) => {
+      const tag = multiRaft.tags.register((status, slab, start, end) => {
+        if (status !== 0)
+          return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
+        const result = Buffer.from(slab.subarray(start, end));
+        const span = end === start ? null : { weight: result.readUInt32LE(0), key: toLatin1(result.subarray(4)) };
+        clock.after(Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX), () => resolve(span));
+      });
+      try {
+        stateMachine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
+        multiRaft.requestTurn();
+      } catch (error) {
+        multiRaft.tags.release(tag);
+        throw error;
+      }
+    });
+  }
+}

@@ -1,0 +1,112 @@
+import { toLatin1 } from '../../base/bytes.js';
+import type { Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
+import { frameBody } from '../../proto/frame.js';
+import { decodeReadKeys } from '../../proto/read-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
+
+/** The smallest and the largest key of one operation. */
+export interface KeySpan {
+  readonly minKey: string;
+  readonly maxKey: string;
+}
+
+/** Returns the keys of each operation in a request. */
+type OperationDecoder = (request: Uint8Array) => readonly (readonly Uint8Array[])[];
+
+const SAMPLE_SIZE = 200;
+const NEVER = Number.POSITIVE_INFINITY;
+
+/**
+ * Counts the operations that a shard's leader receives, at the cost of one addition per frame. Keys are decoded only
+ * for the few frames that are sampled.
+ */
+export class LoadMeter {
+  operations = 0;
+  writtenBytes = 0;
+  readonly #random: Random;
+  readonly #sample: KeySpan[] = [];
+  /** The value of `operations` at which the next operation is sampled. */
+  #nextSampleAt = NEVER;
+  #sampleInterval = 0;
+
+  constructor(random: Random) {
+    this.#random = random;
+  }
+
+  onWrite(frame: Uint8Array, commands: number): void {
+    this.writtenBytes += frame.length;
+    this.#count(commands, frame, decodeWriteOperations);
+  }
+
+  onRead(body: Uint8Array, keys: number): void {
+    this.#count(keys, body, decodeReadOperations);
+  }
+
+  onScan(body: Uint8Array): void {
+    this.#count(1, body, decodeScanOperations);
+  }
+
+  /** Starts a sample that is spread over the next `expectedOperations` operations. */
+  startSample(expectedOperations: number): void {
+    this.#sampleInterval = expectedOperations / SAMPLE_SIZE;
+    this.#nextSampleAt = this.operations;
+  }
+
+  /** Stops sampling, and returns the sample. */
+  finishSample(): readonly KeySpan[] {
+    this.#nextSampleAt = NEVER;
+    return this.#sample.splice(0);
+  }
+
+  #count(count: number, request: Uint8Array, operationsOf: OperationDecoder): void {
+    this.operations += count;
+    if (this.operations <= this.#nextSampleAt) return;
+    try {
+      this.#addToSample(operationsOf(request));
+    } catch (error) {
+      if (!EraftError.is(error)) throw error; // a malformed request is rejected later, by its handler
+    }
+  }
+
+  #addToSample(operations: ReturnType<OperationDecoder>): void {
+    for (
+      let drawn = 0;
+      this.#nextSampleAt < this.operations && drawn < Math.min(SAMPLE_SIZE, operations.length);
+      drawn++
+    ) {
+      this.#nextSampleAt += 2 * this.#sampleInterval * this.#random(); // a random interval avoids aliasing with a periodic load
+      const keys = operations[Math.floor(this.#random() * operations.length)] ?? [];
+      if (keys.length > 0) this.#sample.push({ minKey: extremeKey(keys, -1), maxKey: extremeKey(keys, 1) });
+    }
+    this.#nextSampleAt = this.#sample.length < 2 * SAMPLE_SIZE ? Math.max(this.#nextSampleAt, this.operations) : NEVER;
+  }
+}
+
+function extremeKey(keys: readonly Uint8Array[], direction: number): string {
+  return toLatin1(keys.reduce((a, b) => (Buffer.compare(a, b) === direction ? a : b)).subarray(0, LIMITS.keyBytesMax));
+}
+
+const decodeReadOperations: OperationDecoder = (body) =>
+  decodeReadKeys(body).map((key) => (key.length > 0 ? [key] : []));
+
+const decodeScanOperations: OperationDecoder = (body) => {
+  const { first, end, reverse } = decodeScanRequest(body);
+  const start = reverse && end.length > 0 ? end : first;
+  return [[start.length > 0 ? start : SMALLEST_KEY]];
+};
+
+const decodeWriteOperations: OperationDecoder = (frame) => {
+  const operations: Uint8Array[][] = [];
+  let subcommandsLeft = 0;
+  for (const { key, parts } of decodeCommands(frameBody(frame))) {
+    if (subcommandsLeft-- === 0) {
+      operations.push([]);
+      subcommandsLeft = parts;
+    }
+    if (key.length > 0) operations.at(-1)?.push(key);
+  }
+  return operations;
+};

@@ -1,0 +1,139 @@
+import { toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { FRAME } from '../../proto/frame.js';
+import { encodePlacementRequest } from '../../proto/placement.js';
+import {
+  type BlockedSplit,
+  type ExceededLimit,
+  effectiveSplitLimits,
+  type SplitLimits,
+} from '../../proto/splitting.js';
+import type { GroupRange } from '../../storage/index.js';
+import { requestBody } from '../admin/system-keys.js';
+import type { KvContext } from '../context.js';
+import type { Shard } from '../shard.js';
+import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
+import { SizeSplitCheck } from './by-size.js';
+import type { SplitDecision } from './split-key.js';
+
+/** After this many rejected split requests the shard is scanned again anyway, because it may have shrunk. */
+const REJECTIONS_PER_RESCAN = 100;
+
+/**
+ * Tracks the size and load of one shard on its leader, and requests splits. It is valid for one term, one key range and
+ * one set of split limits.
+ */
+export class ShardSplitMonitor {
+  readonly #context: KvContext;
+  readonly #shard: Shard;
+  readonly #start: string;
+  readonly #end: string;
+  readonly #term: number;
+  readonly #limits: SplitLimits;
+  readonly #loadCheck: LoadSplitCheck;
+  readonly #sizeCheck: SizeSplitCheck | null;
+  readonly #blockedSplits = new Map<ExceededLimit['by'], BlockedSplit>();
+  /**
+   * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
+   */
+  #rejectedAt: number | null = null;
+  #rejectionCount = 0;
+
+  constructor(context: KvContext, shard: Shard, { start, end }: GroupRange) {
+    const { replica, meter } = shard;
+    this.#context = context;
+    this.#shard = shard;
+    this.#start = toLatin1(start);
+    this.#end = toLatin1(end);
+    this.#term = replica.raft.term;
+    this.#limits = effectiveSplitLimits(context.multiRaft.membership.conf.splitLimits);
+    const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
+    this.#loadCheck = new LoadSplitCheck(meter, containsKey, context.clock.now());
+    this.#sizeCheck =
+      this.#limits.size === null ? null : new SizeSplitCheck(context, replica.id, meter, this.#limits.size);
+  }
+
+  get isValid(): boolean {
+    const { multiRaft } = this.#context;
+    const { isEstablishedLeader, isStopped, raft, id } = this.#shard.replica;
+    const { size, load } = effectiveSplitLimits(multiRaft.membership.conf.splitLimits);
+    const descriptor = multiRaft.shardMap.find(id);
+    const isUnchanged =
+      descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
+    return isUnchanged && isEstablishedLeader && !isStopped && raft.term === this.#term;
+  }
+
+  get blockedSplits(): Iterable<BlockedSplit> {
+    return this.#blockedSplits.values();
+  }
+
+  async checkLoad(now: number): Promise<void> {
+    const limit = this.#limits.load;
+    if (limit === null || now - this.#loadCheck.periodStart < this.#periodMs) return;
+    await this.#applyDecision({ by: 'load', limit }, this.#loadCheck.endPeriod(now, limit));
+  }
+
+  /** Returns whether `scanSize` should run. */
+  isSizeScanDue(now: number, estimate: number): boolean {
+    const sizeState = this.#sizeCheck?.checkEstimate(estimate);
+    if (sizeState === 'small') this.#blockedSplits.delete('size');
+    return sizeState === 'due' && (this.#rejectedAt === null || now - this.#rejectedAt >= this.#periodMs);
+  }
+
+  /**
+   * Measures the shard, and requests a split if it is too large. The scan may take minutes, so after a rejection this
+   * first checks whether the controller would allow a split now.
+   */
+  async scanSize(): Promise<void> {
+    const limit = this.#limits.size;
+    if (this.#sizeCheck === null || limit === null || !this.isValid) return;
+    const excess = { by: 'size', limit } as const;
+    const reason =
+      this.#rejectedAt === null || ++this.#rejectionCount % REJECTIONS_PER_RESCAN === 0
+        ? ''
+        : await this.#requestSplit(excess, '');
+    this.#rejectedAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
+    if (reason !== '' && !this.#blockedSplits.has('size')) return;
+    const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
+    await this.#applyDecision(excess, decision);
+    if (decision === null) this.#rejectedAt = null;
+  }
+
+  get #periodMs(): number {
+    return this.#context.limits.splitAfterMs / LOAD_PERIODS;
+  }
+
+  async #applyDecision(excess: ExceededLimit, decision: SplitDecision | null): Promise<void> {
+    if (!this.isValid) return;
+    const reason =
+      decision === null ? '' : 'reason' in decision ? decision.reason : await this.#requestSplit(excess, decision.key);
+    if (reason === '') this.#blockedSplits.delete(excess.by);
+    else this.#blockedSplits.set(excess.by, { shard: this.#shard.replica.id, ...excess, reason });
+  }
+
+  /**
+   * Requests a split at `key` from the placement controller. An empty key only checks whether a split would be allowed.
+   *
+   * @returns The reason for a rejection, or an empty string on success.
+   */
+  async #requestSplit(excess: ExceededLimit, key: string): Promise<string> {
+    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
+    try {
+      await requestBody(
+        this.#context.submit,
+        encodePlacementRequest({ type: 'outgrown', ...excess, ...keys }),
+        FRAME.configuration,
+      );
+      return '';
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      return error.code === 'ERAFT_BAD_REQUEST'
+        ? error.message
+        : `the last split attempt failed (${error.code}) and will be retried`;
+    }
+  }
+}
+
+function base64Of(key: string): string {
+  return Buffer.from(key, 'latin1').toString('base64');
+}

@@ -1,0 +1,41 @@
+export interface WeightedKey {
+  readonly key: string;
+  readonly weight: number;
+}
+
+/** The decision for a shard that exceeds a limit: a split key, or the reason why it cannot be split. */
+export type SplitDecision = { readonly key: string } | { readonly reason: string };
+
+/** The preferred and the maximum distance of a split key from the median, as fractions of the total weight. */
+const PREFERRED_DEVIATION = 0.1;
+export const MAX_DEVIATION = 0.25;
+
+/**
+ * Returns the shortest split key near the weighted median that has keys on both sides. Returns undefined if a single
+ * key has too much of the weight.
+ *
+ * Split keys are visible to all users. The result is the common prefix of the keys near the median plus one byte, so it
+ * reveals little about any key, and tends to fall between prefixes instead of inside one.
+ *
+ * @param keys - Non-empty keys in ascending order.
+ */
+export function findSplitKey(keys: readonly WeightedKey[]): string | undefined {
+  const total = keys.reduce((sum, { weight }) => sum + weight, 0);
+  let weightSoFar = 0;
+  const candidates = keys.flatMap(({ key, weight }, i) => {
+    weightSoFar += weight;
+    const next = keys[i + 1]?.key ?? key;
+    return next === key ? [] : { key: shortestSeparator(key, next), deviation: Math.abs(weightSoFar / total - 0.5) };
+  });
+  candidates.sort((a, b) => a.key.length - b.key.length || a.deviation - b.deviation);
+  return (
+    candidates.find(({ deviation }) => deviation <= PREFERRED_DEVIATION) ??
+    candidates.find(({ deviation }) => deviation <= MAX_DEVIATION)
+  )?.key;
+}
+
+function shortestSeparator(lower: string, upper: string): string {
+  let commonLength = 0;
+  while (lower[commonLength] === upper[commonLength]) commonLength++;
+  return upper.slice(0, commonLength + 1);
+}

@@ -1,0 +1,78 @@
+// Automatic shard splitting. A shard's leader measures it, chooses a split key, and requests the split from the
+// placement controller, which may reject it (ts/placement/split-rules.ts).
+//
+// - shard-monitor.ts: monitors one shard.
+// - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
+// - load-meter.ts: counts and samples operations.
+// - split-key.ts: chooses the split key.
+import type { BlockedSplit } from '../../proto/splitting.js';
+import type { KvContext } from '../context.js';
+import type { Shard } from '../shard.js';
+import { ShardSplitMonitor } from './shard-monitor.js';
+
+/** How many times each shard is checked within `splitAfterMs`. */
+const CHECKS_PER_SPLIT_DELAY = 30;
+const CHECKS_PER_TICK_MAX = 16;
+const BLOCKED_SPLITS_LISTED_MAX = 32;
+
+/** Checks the shards that this node leads, round-robin. */
+export class AutoSplitter {
+  readonly #context: KvContext;
+  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #monitors = new WeakMap<Shard, ShardSplitMonitor>();
+  /**
+   * The shards that need a size scan. Evenly filled shards become due together, so they are scanned one at a time. The
+   * first one is being scanned.
+   */
+  readonly #sizeScanQueue = new Set<ShardSplitMonitor>();
+  #uncheckedShards: Shard[] = [];
+  #passStartedAt: number;
+
+  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
+    this.#context = context;
+    this.#shards = shards;
+    this.#passStartedAt = context.clock.now();
+  }
+
+  /** The shards that exceed a limit but cannot be split, for the status. The list is truncated. */
+  get blockedSplits(): readonly BlockedSplit[] {
+    const monitors = [...this.#shards.values()].map((shard) => this.#monitors.get(shard));
+    return monitors
+      .flatMap((monitor) => (monitor?.isValid ? [...monitor.blockedSplits] : []))
+      .slice(0, BLOCKED_SPLITS_LISTED_MAX);
+  }
+
+  tick(now: number): void {
+    if (this.#uncheckedShards.length === 0) {
+      if (now - this.#passStartedAt < this.#context.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
+      this.#passStartedAt = now;
+      this.#uncheckedShards = [...this.#shards.values()].filter(({ replica }) => replica.isEstablishedLeader);
+    }
+    for (const shard of this.#uncheckedShards.splice(-CHECKS_PER_TICK_MAX)) this.#checkShard(shard, now);
+  }
+
+  #checkShard(shard: Shard, now: number): void {
+    const descriptor = this.#context.stateMachine.keyRange(shard.replica.id);
+    if (descriptor === null || descriptor.system) return;
+    const existing = this.#monitors.get(shard);
+    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, descriptor);
+    this.#monitors.set(shard, monitor);
+    if (!monitor.isValid) return;
+    void this.#logFailure(monitor, monitor.checkLoad(now));
+    if (!monitor.isSizeScanDue(now, descriptor.bytes) || this.#sizeScanQueue.has(monitor)) return;
+    if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
+  }
+
+  async #runSizeScans(): Promise<void> {
+    for (const monitor of this.#sizeScanQueue) {
+      await this.#logFailure(monitor, monitor.scanSize());
+      this.#sizeScanQueue.delete(monitor);
+    }
+  }
+
+  #logFailure(monitor: ShardSplitMonitor, work: Promise<void>): Promise<void> {
+    return work.catch((error: unknown) => {
+      if (monitor.isValid) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
+    });
+  }
+}

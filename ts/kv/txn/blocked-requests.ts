@@ -1,0 +1,125 @@
+// Reads and writes that the state machine rejected because a key is locked. They are retried when the lock is resolved,
+// before another transaction can lock the key.
+
+import { toLatin1 } from '../../base/bytes.js';
+import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
+import { decodeError } from '../../proto/connection-frames.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { decodeReadKeys } from '../../proto/read-batch.js';
+import { BATCH_STATUS } from '../../proto/result-batch.js';
+import { decodeScanRequest } from '../../proto/scan-frames.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { TxnDeps } from './deps.js';
+import { type KeyRange, LockRequest } from './lock-queue.js';
+import { batchStatusOf } from './steps.js';
+
+/**
+ * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
+ * lock would also block the unrelated transactions that are queued after it.
+ */
+const WAIT_MS_MAX = 400;
+
+interface BlockedRequest {
+  readonly lockRequest: LockRequest;
+  readonly session: number;
+  readonly blockedAt: number;
+  readonly rejection: Uint8Array;
+}
+
+export class BlockedRequests {
+  readonly #deps: TxnDeps;
+  readonly #blocked = new Map<PendingRequest, BlockedRequest>();
+  /**
+   * The last blocked request of each session. The session's later batches are rejected with a sequence gap, and must
+   * wait for the same locks.
+   */
+  readonly #lastBySession = new Map<number, LockRequest>();
+
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
+  }
+
+  get isIdle(): boolean {
+    return this.#blocked.size === 0;
+  }
+
+  /** Called before a request is served. Keeps a copy of the frame, so that it can be retried if it hits a lock. */
+  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (pending.interceptReply !== null) return; // this is already the retry
+    const copy = copySlice(frame, 0, frame.length);
+    pending.interceptReply = (response) => this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
+  }
+
+  #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
+    if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LENT';
+    const status = batchStatusOf(response);
+    return (
+      status === BATCH_STATUS.blocked ||
+      (status === BATCH_STATUS.sequenceGap && this.#lastBySession.has(sessionOf(frame)))
+    );
+  }
+
+  #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
+    const { context, lockQueue, lockWaitBudget, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
+    const [lockRequest, session] = [lockRequestOf(frame), sessionOf(frame)];
+    this.#blocked.set(pending, {
+      lockRequest,
+      session,
+      blockedAt: context.clock.now(),
+      rejection: copySlice(rejection, 0, rejection.length),
+    });
+    pending.dispatchState = 'held';
+    pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
+    pending.interceptReply = () => {
+      this.#remove(pending);
+      return false;
+    };
+    lockRequest.onGranted = () => {
+      context.reroute(frame, pending);
+      if (pending.isWrite) lockQueue.remove(lockRequest); // the write has been proposed, so the log now preserves its order
+    };
+    const isGranted = lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
+    if (session !== 0) this.#lastBySession.set(session, lockRequest);
+    if (isGranted) lockRequest.onGranted();
+    return true;
+  }
+
+  #remove(pending: PendingRequest): void {
+    const blocked = this.#blocked.get(pending);
+    if (blocked === undefined) return;
+    this.#blocked.delete(pending);
+    if (this.#lastBySession.get(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
+    this.#deps.lockQueue.remove(blocked.lockRequest);
+  }
+
+  sweep(now: number): void {
+    for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
+      if (now - blockedAt < WAIT_MS_MAX) return;
+      if (lockRequest.blockers.size > 0) pending.reply(rejection);
+      this.#remove(pending);
+    }
+  }
+}
+
+function sessionOf(frame: Uint8Array): number {
+  return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
+}
+
+function lockRequestOf(frame: Uint8Array): LockRequest {
+  const body = frameBody(frame);
+  const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];
+  if (frame[0] === FRAME.read) return new LockRequest(false, decodeReadKeys(body).map(toLatin1).sort());
+  if (frame[0] === FRAME.scan) {
+    const { first, end } = decodeScanRequest(body);
+    return new LockRequest(false, [], [rangeOf(first, end)]);
+  }
+  const commands = decodeCommands(body);
+  const ranges = commands.filter(({ kind }) => kind === COMMAND.deleteRange);
+  return new LockRequest(
+    false,
+    commands.map(({ key }) => toLatin1(key)).sort(),
+    ranges.map(({ key, value }) => rangeOf(key, value)),
+  );
+}

@@ -1,0 +1,260 @@
+// The coordinator's side of cross-shard transactions. Batches queue up while the keys of earlier batches are being
+// locked, and then share one lock attempt.
+
+import { fromLatin1 } from '../../base/bytes.js';
+import type { Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { BATCH_STATUS } from '../../proto/result-batch.js';
+import { copySlice } from '../../proto/table-reader.js';
+import { decodeBatchKeys } from '../../proto/txn.js';
+import { PendingRequest } from '../pending-request.js';
+import { canPropose, type TxnDeps } from './deps.js';
+import { LockAttempt, type PreparedLock } from './lock-attempt.js';
+import { abortLock, decideStep, resolveAfterDecide, type TxnLock } from './resolve.js';
+import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutMs, type TxnStep } from './steps.js';
+
+/**
+ * How long new batches wait for the current attempt. After that, a slow attempt delays only the sessions that are part
+ * of it.
+ */
+const BATCHING_MS_MAX = 50;
+const RETRY_MS_MAX = 50;
+
+interface CrossShardBatch {
+  readonly frame: Uint8Array;
+  readonly pending: PendingRequest;
+  readonly session: number;
+  /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
+  keys?: ReadonlyMap<string, boolean>;
+  /** Infinity until the first attempt. */
+  firstAttemptAt: number;
+  nextAttemptAt: number;
+  /**
+   * The shard whose keys could not be locked. Once set, the batch shares attempts only with batches that the same shard
+   * blocks.
+   */
+  blockingShard?: number;
+}
+
+export class Coordinator {
+  readonly #deps: TxnDeps;
+  #queue: CrossShardBatch[] = [];
+  readonly #attempts = new Map<LockAttempt, readonly CrossShardBatch[]>();
+  /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
+  #latestAttempt: { readonly attempt: LockAttempt; readonly batchingDeadline: number } | undefined;
+  #timer: Timer | undefined;
+  /** The names of resolved locks. Their forget steps are proposed together with the next transaction. */
+  readonly #resolvedLocks = new Set<string>();
+  /**
+   * The number of locks that are being decided and resolved. It is counted here because, with a slow disk, the store
+   * may not show them for a long time.
+   */
+  #resolvingCount = 0;
+
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
+  }
+
+  get isIdle(): boolean {
+    return this.#queue.length + this.#attempts.size + this.#resolvingCount + this.#resolvedLocks.size === 0;
+  }
+
+  /** Queues a cross-shard batch. `frame` is valid only during the call. */
+  enqueue(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) === 0) return;
+    const { session } = decodeBatchSummary(frameBody(frame));
+    pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
+    this.#queue.push({
+      frame: copySlice(frame, 0, frame.length),
+      pending,
+      session,
+      firstAttemptAt: Number.POSITIVE_INFINITY,
+      nextAttemptAt: 0,
+    });
+    this.#processQueue();
+  }
+
+  /** Handles a participant's request to abort the lock `name`. Returns false if the lock is about to be used. */
+  requestAbort(name: string): boolean {
+    return [...this.#attempts.keys()].every((attempt) => attempt.requestAbort(name));
+  }
+
+  isResolved(name: string): boolean {
+    return this.#resolvedLocks.has(name);
+  }
+
+  onResolved({ name }: TxnLock): void {
+    this.#resolvedLocks.add(name);
+  }
+
+  forgetResolved(): void {
+    if (canPropose(this.#deps.replica))
+      for (const name of this.#resolvedLocks) this.#proposeStep({ kind: COMMAND.forget, value: fromLatin1(name) });
+    this.#resolvedLocks.clear();
+  }
+
+  /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
+  stop(): void {
+    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.id);
+    this.#processQueue();
+  }
+
+  #processQueue(): void {
+    const { context, replica } = this.#deps;
+    const now = context.clock.now();
+    if (!canPropose(replica)) {
+      for (const { frame, pending } of this.#queue.splice(0)) context.reroute(frame, pending);
+    } else if (now >= (this.#latestAttempt?.batchingDeadline ?? now)) {
+      const batches = this.#dequeueReady(now);
+      if (batches.length > 0) this.#startAttempt(batches, now);
+    }
+    this.#scheduleProcessing();
+  }
+
+  #scheduleProcessing(): void {
+    if (this.#queue.length === 0 || this.#timer !== undefined) return;
+    this.#timer = this.#deps.context.clock.after(2, () => {
+      this.#timer = undefined;
+      this.#processQueue();
+    });
+  }
+
+  /** Removes and returns the batches for the next attempt. The batches of a session stay in order. */
+  #dequeueReady(now: number): CrossShardBatch[] {
+    const busySessions = new Set([...this.#attempts.values()].flat().map(({ session }) => session));
+    const batches: CrossShardBatch[] = [];
+    let bytes = 0;
+    this.#queue = this.#queue.filter((batch) => {
+      if (batch.pending.releaseIfAbandoned()) return false;
+      const fits = bytes < LIMITS.batchBytesMax / 8 && batch.blockingShard === (batches[0] ?? batch).blockingShard;
+      if (!fits || batch.nextAttemptAt > now || (batch.session !== 0 && busySessions.has(batch.session))) {
+        busySessions.add(batch.session);
+        return true;
+      }
+      batches.push(batch);
+      bytes += batch.frame.length;
+      return false;
+    });
+    return batches;
+  }
+
+  #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
+    const keys = new Map<string, boolean>();
+    for (const batch of batches) {
+      batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
+      batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
+      for (const [key, needsValue] of batch.keys) if (needsValue || !keys.has(key)) keys.set(key, needsValue);
+    }
+    const finishAttempt = (): void => {
+      this.#attempts.delete(attempt);
+      if (this.#latestAttempt?.attempt === attempt) this.#latestAttempt = undefined;
+      if (this.#queue.length > 0) this.#deps.context.clock.endOfTurn(() => this.#processQueue());
+    };
+    const attempt = new LockAttempt(this.#deps, keys, {
+      onLocked: (locks) => {
+        this.#commit(batches, locks);
+        finishAttempt();
+      },
+      onFailed: (group) => {
+        this.#requeue(batches, group);
+        finishAttempt();
+      },
+    });
+    this.#attempts.set(attempt, batches);
+    this.#latestAttempt = { attempt, batchingDeadline: now + BATCHING_MS_MAX };
+    attempt.start();
+  }
+
+  /**
+   * Proposes the imports, the batches and the decide steps, usually in a single log entry. It is also safe if only a
+   * prefix commits, because the next leader resolves every imported lock.
+   */
+  #commit(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
+    const { context, replica } = this.#deps;
+    this.forgetResolved();
+    for (const lock of locks) {
+      replica.raiseRevision(lock.revision);
+      this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
+        // For example on a full disk, where the decide step would fail too.
+        if (result === 'refused') abortLock(context, lock);
+      });
+    }
+    for (const batch of batches) this.#proposeBatch(batch, () => this.#requeue([batch], replica.id, true));
+    for (const lock of locks) {
+      this.#resolvingCount++;
+      this.#proposeStep(decideStep(lock), (result) =>
+        resolveAfterDecide(context, lock, result, (isResolved) => {
+          this.#resolvingCount--;
+          if (isResolved) this.onResolved(lock);
+        }),
+      );
+    }
+  }
+
+  /**
+   * Puts batches back at the front of the queue. Those that need keys of `blockingShard` are retried after a delay, and
+   * the others immediately.
+   */
+  #requeue(batches: readonly CrossShardBatch[], blockingShard: number, delayAll = false): void {
+    const { context, replica } = this.#deps;
+    const now = context.clock.now();
+    const isInBlockingShard = (key: string): boolean =>
+      (context.multiRaft.shardMap.shardOf(key)?.group ?? 0) === blockingShard;
+    const jitter = context.random();
+    const requeued = batches.filter((batch) => {
+      if (!delayAll && ![...(batch.keys?.keys() ?? [])].some(isInBlockingShard)) return true;
+      const elapsedMs = now - batch.firstAttemptAt;
+      batch.blockingShard = blockingShard;
+      batch.nextAttemptAt = now + 1 + jitter * Math.min(elapsedMs, RETRY_MS_MAX);
+      batch.pending.timeoutReason = lockFailureMessage(blockingShard);
+      if (elapsedMs < stepTimeoutMs(context) || !canPropose(replica)) return true;
+      this.#giveUp(batch, blockingShard);
+      return false;
+    });
+    this.#queue = requeued.concat(this.#queue);
+    this.#scheduleProcessing();
+  }
+
+  /**
+   * Fails a batch that could not lock its keys. The batch is still proposed, because the session may hold the result of
+   * an earlier copy of it.
+   */
+  #giveUp(batch: CrossShardBatch, shard: number): void {
+    const { context, replica, writes } = this.#deps;
+    const { frame, pending } = batch;
+    if (pending.releaseIfAbandoned()) return;
+    if (shard === replica.id)
+      writes.propose(frame, pending); // the result reports which keys are locked
+    else
+      this.#proposeBatch(batch, () =>
+        context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
+      );
+  }
+
+  #proposeBatch({ frame, pending }: CrossShardBatch, onBlocked: () => void): void {
+    if (pending.releaseIfAbandoned()) return;
+    pending.timeoutReason = null;
+    pending.interceptReply = (result) => {
+      if (batchStatusOf(result) !== BATCH_STATUS.blocked) return false;
+      pending.dispatchState = 'held';
+      onBlocked();
+      return true;
+    };
+    this.#deps.writes.propose(frame, pending);
+  }
+
+  /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
+  #proposeStep(step: TxnStep, onResult: (result: StepResult) => void = () => undefined): void {
+    const { replica, writes } = this.#deps;
+    const pending = new PendingRequest(stepRequester(onResult), FRAME.write, replica.id, 0, Number.POSITIVE_INFINITY);
+    pending.isTxnStep = true;
+    writes.propose(encodeStep(replica.id, step), pending);
+  }
+}
+
+function lockFailureMessage(shard: number): string {
+  return `cannot lock keys in shard ${shard}: the shard is unavailable, or the keys are locked by a transaction whose coordinator is unavailable. Run eraft status to find unreachable nodes`;
+}

@@ -1,0 +1,20 @@
+import type { Replica } from '../../multiraft/replica.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { WritePipeline } from '../write-pipeline.js';
+import type { LockQueue } from './lock-queue.js';
+
+/** The dependencies that a shard's coordinator and participant share. */
+export interface TxnDeps {
+  readonly context: KvContext;
+  readonly replica: Replica<PendingRequest>;
+  readonly writes: WritePipeline;
+  readonly lockQueue: LockQueue;
+  /** The node-wide budget for requests that wait for locks. */
+  readonly lockWaitBudget: RequestBudget;
+}
+
+/** Returns whether the replica leads in `term` and may append to its log. */
+export function canPropose({ raft, isStopped }: Replica<PendingRequest>, term = raft.term): boolean {
+  return raft.role === 'leader' && raft.term === term && raft.transferee === 0 && !isStopped;
+}

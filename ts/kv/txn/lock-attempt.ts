@@ -1,0 +1,194 @@
+// One attempt by a coordinator to lock the keys of a transaction in all shards that have them.
+//
+// It try-locks all participants in parallel. On a conflict it releases the locks on all higher keys, blocks on the
+// conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower keys,
+// so the waits-for graph has no cycle.
+//
+// SAFETY: a lock that its participant has aborted is never imported.
+// Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
+// Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began. A
+//          decide step from an earlier term was proposed before the lock existed. A decide step in this term goes
+//          through `requestAbort`, which either rejects the step or causes the read set to be dropped.
+// Tested:  test/scenarios/shards/transactions.test.ts
+import type { Timer } from '../../base/clock.js';
+import { MiB } from '../../base/limits.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
+import { canPropose, type TxnDeps } from './deps.js';
+import { LockRequest } from './lock-queue.js';
+import { abortLock, type TxnLock } from './resolve.js';
+import { decodeKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
+
+/**
+ * Above this size, further keys are locked without returning their values. Commands that need those values are not
+ * executed.
+ */
+const READ_SET_BYTES_MAX = 32 * MiB;
+
+export type PreparedLock = TxnLock & StepOutput;
+
+/** The transaction's keys in one shard. */
+interface ShardKeys {
+  readonly group: number;
+  readonly keys: string[];
+  readonly locks: PreparedLock[];
+  /** Set only for the coordinator's own keys. It stops other transactions from locking them during the attempt. */
+  lockRequest?: LockRequest;
+  isLocked: boolean;
+}
+
+export interface LockAttemptListener {
+  /** Called when all keys are locked. The listener must propose the imports before it returns. */
+  onLocked(locks: readonly PreparedLock[]): void;
+  /** Called after a failed attempt has released its locks. `group` is the shard whose keys could not be locked. */
+  onFailed(group: number): void;
+}
+
+export class LockAttempt {
+  readonly #deps: TxnDeps;
+  readonly #keys: ReadonlyMap<string, boolean>;
+  readonly #listener: LockAttemptListener;
+  readonly #term: number;
+  readonly #shards: ShardKeys[] = [];
+  readonly #abortedLocks = new Set<string>();
+  #readSetBytes = 0;
+  #timer: Timer | undefined;
+  #isFinished = false;
+
+  /** @param keys - Maps each key to whether the transaction needs its current value. */
+  constructor(deps: TxnDeps, keys: ReadonlyMap<string, boolean>, listener: LockAttemptListener) {
+    this.#deps = deps;
+    this.#keys = keys;
+    this.#listener = listener;
+    this.#term = deps.replica.raft.term;
+    for (const key of [...keys.keys()].sort()) {
+      const group = deps.context.multiRaft.shardMap.shardOf(key)?.group ?? 0;
+      const last = this.#shards.at(-1);
+      if (last?.group === group) last.keys.push(key);
+      else this.#shards.push({ group, keys: [key], locks: [], isLocked: false });
+    }
+  }
+
+  start(): void {
+    const { context, replica: coordinator } = this.#deps;
+    const others = this.#shards.filter(({ group }) => group !== coordinator.id);
+    const leaderless = others.find(({ group }) => !context.hasLeader(group));
+    if (leaderless !== undefined) this.fail(leaderless.group);
+    else this.#lockRemaining();
+  }
+
+  #lockRemaining(): void {
+    const remaining = this.#shards.filter(({ isLocked }) => !isLocked);
+    if (remaining.filter(({ group }) => group !== this.#deps.replica.id).length > 1) this.#tryLockInParallel(remaining);
+    else this.#lockNextBlocking();
+  }
+
+  /**
+   * Handles a participant's request to abort the lock `name`. Returns false if this attempt holds the lock and is about
+   * to use it.
+   */
+  requestAbort(name: string): boolean {
+    this.#abortedLocks.add(name);
+    return !this.#shards.some(({ locks }) => locks.some((lock) => lock.name === name));
+  }
+
+  fail(group: number): void {
+    if (this.#isFinished) return;
+    this.#isFinished = true;
+    this.#releaseLocks(this.#shards);
+    this.#listener.onFailed(group);
+  }
+
+  #tryLockInParallel(remaining: readonly ShardKeys[]): void {
+    const { context } = this.#deps;
+    const deadline = context.clock.now() + stepTimeoutMs(context);
+    let pendingCount = remaining.length;
+    const onResponse = (shardKeys: ShardKeys): void => {
+      if (!shardKeys.isLocked && context.clock.now() >= deadline) this.fail(shardKeys.group);
+      else if (--pendingCount === 0) {
+        const firstUnlocked = this.#shards.findIndex(({ isLocked }) => !isLocked);
+        if (firstUnlocked >= 0) this.#releaseLocks(this.#shards.slice(firstUnlocked));
+        this.#lockNextBlocking();
+      }
+    };
+    for (const shardKeys of remaining) this.#lockShard(shardKeys, PREPARE_MODE.tryLock, () => onResponse(shardKeys));
+  }
+
+  #lockNextBlocking(): void {
+    const { replica } = this.#deps;
+    const next = this.#shards.find(({ isLocked }) => !isLocked);
+    if (!canPropose(replica, this.#term)) this.fail(replica.id);
+    else if (next !== undefined)
+      this.#lockShard(next, PREPARE_MODE.wait, () => (next.isLocked ? this.#lockRemaining() : this.fail(next.group)));
+    else {
+      this.#isFinished = true;
+      this.#listener.onLocked(this.#shards.flatMap(({ locks }) => locks.splice(0)));
+      this.#releaseLocks(this.#shards);
+    }
+  }
+
+  #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
+    if (shardKeys.group === this.#deps.replica.id) this.#lockLocalKeys(shardKeys, lockMode, onDone);
+    else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
+  }
+
+  #lockLocalKeys(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
+    const { lockQueue, context } = this.#deps;
+    shardKeys.lockRequest = new LockRequest(true, shardKeys.keys);
+    shardKeys.isLocked = lockQueue.enqueue(shardKeys.lockRequest);
+    if (shardKeys.isLocked || lockMode === PREPARE_MODE.tryLock) {
+      onDone();
+      return;
+    }
+    this.#timer = context.clock.after(stepTimeoutMs(context), onDone);
+    shardKeys.lockRequest.onGranted = () => {
+      this.#timer?.cancel();
+      shardKeys.isLocked = true;
+      onDone();
+    };
+  }
+
+  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], flags: number, onDone: () => void): void {
+    const { context, replica: coordinator } = this.#deps;
+    const [firstKey = ''] = keys;
+    const value = encodeLockRequests(
+      keys,
+      (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#keys.get(key) === true,
+    );
+    sendStep(
+      context,
+      shardKeys.group,
+      { kind: COMMAND.prepare, flags, key: firstKey, value, number: coordinator.id },
+      (result) => {
+        const readSet = decodeKeySetChunk(result);
+        if (readSet === undefined || this.#abortedLocks.has(readSet.name))
+          return this.#isFinished ? undefined : onDone();
+        const lock = {
+          ...readSet,
+          coordinator: coordinator.id,
+          firstKey,
+          lastKey: keys[readSet.count - 1] ?? firstKey,
+        };
+        if (this.#isFinished) return abortLock(context, lock);
+        shardKeys.locks.push(lock);
+        this.#readSetBytes += readSet.bytes.length;
+        shardKeys.isLocked = readSet.count >= keys.length;
+        if (shardKeys.isLocked) onDone();
+        else this.#prepareRemote(shardKeys, keys.slice(readSet.count), PREPARE_MODE.continuation, onDone);
+      },
+    );
+  }
+
+  #releaseLocks(shards: readonly ShardKeys[]): void {
+    const { context, lockQueue } = this.#deps;
+    this.#timer?.cancel();
+    for (const shardKeys of shards) {
+      shardKeys.isLocked = false;
+      for (const lock of shardKeys.locks.splice(0)) {
+        this.#readSetBytes -= lock.bytes.length;
+        abortLock(context, lock);
+      }
+      if (shardKeys.lockRequest !== undefined) lockQueue.remove(shardKeys.lockRequest);
+    }
+  }
+}

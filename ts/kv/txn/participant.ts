@@ -1,0 +1,140 @@
+// The participant's side of cross-shard transactions. It grants locks in queue order, and resolves them.
+import { EraftError } from '../../base/errors.js';
+import type { DecodedCommand } from '../../proto/command-batch.js';
+import { copySlice } from '../../proto/table-reader.js';
+import { decodeLockRequests, decodeTxnPayloadHeader, PREPARE_MODE } from '../../proto/txn.js';
+import type { PendingRequest } from '../pending-request.js';
+import { canPropose, type TxnDeps } from './deps.js';
+import { LockRequest } from './lock-queue.js';
+import { decodeKeySetChunk, decodeStepResult } from './steps.js';
+
+export interface LockingPause {
+  end(): void;
+}
+
+export class Participant {
+  readonly #deps: TxnDeps;
+  readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
+  /** The granted locks by name. `index` is a log index at which the state machine is known to have the lock. */
+  readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
+  /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
+  readonly #pauses = new Map<LockingPause, (() => void) | null>();
+  /** The most recent prepare step, until it is in a log entry. `#lastPrepareIndex` is then the index of that entry. */
+  #unproposedPrepare: PendingRequest | null = null;
+  #lastPrepareIndex = 0;
+
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
+  }
+
+  get isIdle(): boolean {
+    return this.#pendingPrepares.size + this.#grantedLocks.size === 0 && this.#arePreparesApplied;
+  }
+
+  get #arePreparesApplied(): boolean {
+    return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
+  }
+
+  prepare(frame: Uint8Array, pending: PendingRequest, { flags, value }: DecodedCommand): void {
+    const { lockQueue, replica } = this.#deps;
+    const lockRequest = new LockRequest(true, decodeLockRequests(value));
+    this.#pendingPrepares.set(pending, lockRequest);
+    pending.interceptReply = (response) => {
+      const readSet = decodeKeySetChunk(decodeStepResult(response));
+      if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
+        this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
+      else lockQueue.remove(lockRequest);
+      return false;
+    };
+    if (lockQueue.enqueue(lockRequest) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
+    else if (flags === PREPARE_MODE.tryLock) rejectLockConflict(pending);
+    else {
+      const copy = copySlice(frame, 0, frame.length);
+      lockRequest.onGranted = () => this.#propose(copy, pending);
+    }
+  }
+
+  #propose(frame: Uint8Array, pending: PendingRequest): void {
+    const { replica, writes } = this.#deps;
+    if (this.#pauses.size > 0 || !canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
+    else if (writes.propose(frame, pending)) this.#unproposedPrepare = pending;
+  }
+
+  resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
+    const { name, count } = decodeTxnPayloadHeader(value);
+    pending.interceptReply = (response) => {
+      if (count === 0 && typeof decodeStepResult(response) !== 'string') this.#releaseLock(name);
+      return false;
+    };
+    this.#deps.replica.raiseRevision(number);
+    this.#deps.writes.propose(frame, pending);
+  }
+
+  #releaseLock(name: string): void {
+    const lock = this.#grantedLocks.get(name);
+    this.#grantedLocks.delete(name);
+    if (lock !== undefined) this.#deps.lockQueue.remove(lock.lockRequest);
+  }
+
+  /** Called when `waiters` are in the log at or before `index`, or will never be proposed. */
+  onProposed(index: number, waiters: readonly PendingRequest[]): void {
+    if (this.#unproposedPrepare === null || !waiters.includes(this.#unproposedPrepare)) return;
+    this.#unproposedPrepare = null;
+    this.#lastPrepareIndex = index;
+  }
+
+  /**
+   * Drops the locks that the state machine no longer has, for example after a split, and rejects abandoned prepare
+   * steps.
+   */
+  sweep(openLocks: ReadonlyMap<string, unknown>): void {
+    const { applied } = this.#deps.replica.applier;
+    for (const [name, { index }] of this.#grantedLocks)
+      if (index <= applied && !openLocks.has(name)) this.#releaseLock(name);
+    for (const pending of this.#pendingPrepares.keys()) if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
+  }
+
+  /** Called on loss of leadership. Rejects the prepare steps that were still queued. */
+  stop(): void {
+    const prepares = [...this.#pendingPrepares];
+    this.#pendingPrepares.clear();
+    for (const [pending] of prepares) if (pending.dispatchState === 'held') rejectLockConflict(pending);
+    for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
+    for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
+    this.#lastPrepareIndex = 0;
+  }
+
+  pauseLocking(onDrained: () => void): LockingPause {
+    const pauseLocking = { end: () => void this.#pauses.delete(pauseLocking) };
+    this.#pauses.set(pauseLocking, onDrained);
+    this.onApplied();
+    return pauseLocking;
+  }
+
+  onApplied(): void {
+    if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
+    const { context, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || replica.isStopped) return;
+    if (
+      this.#arePreparesApplied &&
+      context.stateMachine.transactionLocks(replica.id).every(({ home }) => home === replica.id)
+    ) {
+      for (const [pauseLocking, onDrained] of this.#pauses) {
+        this.#pauses.set(pauseLocking, null);
+        onDrained?.();
+      }
+    } else if (!replica.applier.isIdle) {
+      replica.applyNow();
+      replica.schedule();
+    }
+  }
+}
+
+const LOCK_CONFLICT = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be locked at the moment');
+
+/**
+ * Rejects a transaction step. Lock conflicts between nodes are routine, so the rejection metric does not count them.
+ */
+export function rejectLockConflict(pending: PendingRequest): void {
+  pending.fail(LOCK_CONFLICT);
+}

@@ -1,0 +1,76 @@
+// Resolves a transaction lock. The write set is fetched from the coordinator in chunks, and delivered to the shards
+// that now have the keys. Any node may do this, at any time and more than once.
+//
+// SAFETY: a coordinator forgets a lock only after all its keys are resolved.
+// Claim:   `onDone(true)` means that every group with a key between `firstKey` and `lastKey` has committed every chunk.
+// Why:     a group accepts a resolve step only if it has the key that the step names, and it returns the end of its
+//          range as of that log entry. The next resolve step names that end key. A later split carries the changes into
+//          the child, and an earlier split is found by following the end keys.
+// Tested:  test/scenarios/shards/transactions.test.ts
+
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import { emptyWriteSet } from '../../proto/txn.js';
+import type { KvContext } from '../context.js';
+import { decodeKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnStep } from './steps.js';
+
+export interface TxnLock {
+  readonly name: string;
+  readonly coordinator: number;
+  /** The smallest locked key. `lastKey` is the largest. */
+  readonly firstKey: string;
+  readonly lastKey: string;
+}
+
+/** Receives false if a step failed. A leader that still has the lock then retries later. */
+type ResolveCallback = (isResolved: boolean) => void;
+
+export function decideStep({ name }: TxnLock, chunkIndex = 0): TxnStep {
+  return { kind: COMMAND.decide, value: fromLatin1(name), number: chunkIndex };
+}
+
+export function resolveLock(context: KvContext, lock: TxnLock, onDone: ResolveCallback, chunkIndex = 0): void {
+  sendStep(context, lock.coordinator, decideStep(lock, chunkIndex), (result) =>
+    resolveAfterDecide(context, lock, result, onDone, chunkIndex),
+  );
+}
+
+/** Continues to resolve a lock, given the result of a decide step. */
+export function resolveAfterDecide(
+  context: KvContext,
+  lock: TxnLock,
+  result: StepResult,
+  onDone: ResolveCallback,
+  chunkIndex = 0,
+): void {
+  const writeSet = decodeKeySetChunk(result);
+  if (writeSet === undefined) onDone(false);
+  else
+    deliverWriteSet(context, lock, writeSet, (isResolved) => {
+      if (isResolved && writeSet.count > 0) resolveLock(context, lock, onDone, chunkIndex + 1);
+      else onDone(isResolved);
+    });
+}
+
+/** Releases a lock without writes. Only valid for a lock that has not been imported and never will be. */
+export function abortLock(context: KvContext, lock: TxnLock): void {
+  deliverWriteSet(context, lock, { revision: 0, bytes: emptyWriteSet(lock.name) }, () => undefined);
+}
+
+function deliverWriteSet(
+  context: KvContext,
+  { firstKey, lastKey }: Pick<TxnLock, 'firstKey' | 'lastKey'>,
+  writeSet: StepOutput,
+  onDone: ResolveCallback,
+): void {
+  const participant = context.multiRaft.shardMap.shardOf(firstKey);
+  const step = { kind: COMMAND.resolve, key: firstKey, value: writeSet.bytes, number: writeSet.revision };
+  if (participant === undefined) onDone(false);
+  else
+    sendStep(context, participant.group, step, (result) => {
+      if (typeof result === 'string') return onDone(false);
+      const end = toLatin1(result.bytes);
+      if (end === '' || end > lastKey) onDone(true);
+      else deliverWriteSet(context, { firstKey: end, lastKey }, writeSet, onDone);
+    });
+}

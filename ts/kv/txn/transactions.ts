@@ -1,0 +1,187 @@
+// Cross-shard transactions on the leader of one shard. native/core/src/store/txn describes each step and why it is
+// safe.
+//
+// - coordinator.ts: the coordinator, which queues cross-shard batches and proposes them.
+// - lock-attempt.ts: acquires the locks for the coordinator.
+// - resolve.ts: delivers write sets and releases the locks.
+// - participant.ts: the participant, which grants locks.
+// - blocked-requests.ts: retries the requests that hit a locked key.
+// - lock-queue.ts: the lock wait queue.
+//
+// SAFETY: no key stays locked forever, whichever node fails.
+// Claim:   a lock is resolved soon after both its participant and its coordinator have a leader.
+// Why:     the lock is recorded in both logs. Each leader checks for locks at the start of its term, and periodically
+//          while any exist, and resolves the old ones. No client is involved.
+// Tested:  test/scenarios/shards/transactions.test.ts
+
+import { toLatin1 } from '../../base/bytes.js';
+import type { Timer } from '../../base/clock.js';
+import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
+import { frameBody } from '../../proto/frame.js';
+import { malformed } from '../../proto/table-reader.js';
+import { decodeBatchKind } from '../../proto/txn.js';
+import type { PendingRequest } from '../pending-request.js';
+import { BlockedRequests } from './blocked-requests.js';
+import { Coordinator } from './coordinator.js';
+import type { TxnDeps } from './deps.js';
+import { LockQueue } from './lock-queue.js';
+import { type LockingPause, Participant, rejectLockConflict } from './participant.js';
+import { resolveLock, type TxnLock } from './resolve.js';
+
+const SWEEP_MS = 100;
+/** A lock older than this may be orphaned, so both its coordinator and its participant try to resolve it. */
+const ORPHAN_AGE_MS = 400;
+/** A lock older than this is reported in the node's status. */
+const STUCK_AGE_MS = 2_000;
+
+export class Transactions {
+  readonly #deps: TxnDeps;
+  readonly #coordinator: Coordinator;
+  readonly #participant: Participant;
+  readonly #blockedRequests: BlockedRequests;
+  /** The last term in which this replica checked for locks left by earlier leaders. */
+  #recoveredTerm = 0;
+  /** Set while locks exist, and for a short time afterwards. */
+  #sweepTimer: Timer | null = null;
+  #lastActiveAt = Number.NEGATIVE_INFINITY;
+  /**
+   * The open locks by name. `resolveAt` is when this replica starts to resolve a lock, and is infinite while it is
+   * doing so.
+   */
+  #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
+
+  constructor(deps: Omit<TxnDeps, 'lockQueue'>) {
+    this.#deps = { ...deps, lockQueue: new LockQueue() };
+    this.#coordinator = new Coordinator(this.#deps);
+    this.#participant = new Participant(this.#deps);
+    this.#blockedRequests = new BlockedRequests(this.#deps);
+  }
+
+  /** The coordinator shards of the locks that are stuck in this shard. */
+  get blockingCoordinators(): number[] {
+    const { context, replica } = this.#deps;
+    const stuck = [...this.#openLocks.values()].filter(
+      ({ firstSeenAt }) => context.clock.now() - firstSeenAt > STUCK_AGE_MS,
+    );
+    return [...new Set(stuck.map(({ lock }) => lock.coordinator))].filter((coordinator) => coordinator !== replica.id);
+  }
+
+  /**
+   * Handles any write frame on the leader. `frame` is valid only during the call.
+   *
+   * @throws EraftError ERAFT_BAD_REQUEST
+   */
+  handleWrite(frame: Uint8Array, pending: PendingRequest): void {
+    const kind = decodeBatchKind(frameBody(frame));
+    if (kind === 'plain') {
+      this.retryIfBlocked(frame, pending);
+      this.#deps.writes.propose(frame, pending);
+      return;
+    }
+    this.#lastActiveAt = this.#deps.context.clock.now();
+    this.#scheduleSweep();
+    if (kind === 'wide') this.#coordinator.enqueue(frame, pending);
+    else this.#handleStep(frame, pending);
+  }
+
+  #handleStep(frame: Uint8Array, pending: PendingRequest): void {
+    const [step] = decodeCommands(frameBody(frame));
+    pending.isTxnStep = true;
+    if (step?.kind === COMMAND.prepare) this.#participant.prepare(frame, pending, step);
+    else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
+    else if (step?.kind !== COMMAND.decide)
+      throw malformed('a transaction step that only the coordinator itself may propose');
+    else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
+    else rejectLockConflict(pending);
+  }
+
+  /**
+   * Called before a request is served, so that it waits and retries if it hits a lock. Does nothing in a shard without
+   * recent transactions.
+   */
+  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#sweepTimer !== null) this.#blockedRequests.retryIfBlocked(frame, pending);
+  }
+
+  /**
+   * Stops granting locks until the returned pause is ended.
+   *
+   * @param onDrained - Called once, possibly synchronously, when this replica leads and none of its keys is locked.
+   */
+  pauseLocking(onDrained: () => void): LockingPause {
+    return this.#participant.pauseLocking(onDrained);
+  }
+
+  onProposed(index: number, waiters: readonly PendingRequest[]): void {
+    this.#participant.onProposed(index, waiters);
+  }
+
+  /** Called in each turn of the replica. */
+  onApplied(): void {
+    const { isEstablishedLeader, raft } = this.#deps.replica;
+    if (!isEstablishedLeader) return;
+    this.#participant.onApplied();
+    if (this.#recoveredTerm === raft.term) return;
+    this.#recoveredTerm = raft.term;
+    this.#sweep(0);
+  }
+
+  /** Called on loss of leadership. */
+  stop(): void {
+    this.#sweepTimer?.cancel();
+    this.#sweepTimer = null;
+    this.#openLocks.clear();
+    this.#coordinator.stop();
+    this.#participant.stop();
+    this.#blockedRequests.sweep(Number.POSITIVE_INFINITY);
+  }
+
+  #scheduleSweep(): void {
+    this.#sweepTimer ??= this.#deps.context.clock.after(SWEEP_MS, () => {
+      this.#sweepTimer = null;
+      this.#sweep(ORPHAN_AGE_MS);
+    });
+  }
+
+  /**
+   * Reads the open locks from the state machine, and resolves those that are due.
+   *
+   * @param graceMs - How long to wait before resolving a lock that is seen for the first time.
+   */
+  #sweep(graceMs: number): void {
+    const { context, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || replica.isStopped) return;
+    const now = context.clock.now();
+    const locks = context.stateMachine.transactionLocks(replica.id).map(({ name, home: coordinator, first, last }) => ({
+      name: toLatin1(name),
+      coordinator,
+      firstKey: toLatin1(first),
+      lastKey: toLatin1(last),
+    }));
+    // Always store the current lock, because a split changes which of its keys are in this shard.
+    const track = (lock: TxnLock) =>
+      Object.assign(this.#openLocks.get(lock.name) ?? { firstSeenAt: now, resolveAt: now + graceMs }, { lock });
+    this.#openLocks = new Map(locks.map((lock) => [lock.name, track(lock)]));
+    for (const [name, tracked] of this.#openLocks)
+      if (tracked.resolveAt <= now && !this.#coordinator.isResolved(name)) this.#resolve(tracked);
+    this.#coordinator.forgetResolved();
+    this.#participant.sweep(this.#openLocks);
+    this.#blockedRequests.sweep(now);
+    if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !this.#blockedRequests.isIdle)
+      this.#lastActiveAt = now;
+    if (now - this.#lastActiveAt < ORPHAN_AGE_MS) this.#scheduleSweep();
+  }
+
+  #resolve(tracked: { readonly lock: TxnLock; resolveAt: number }): void {
+    const { lock } = tracked;
+    const { context, replica } = this.#deps;
+    const isCoordinator = lock.coordinator === replica.id;
+    // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
+    if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
+    tracked.resolveAt = Number.POSITIVE_INFINITY;
+    resolveLock(context, lock, (isResolved) => {
+      tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
+      if (isResolved && isCoordinator) this.#coordinator.onResolved(lock); // a participant knows only that its own keys are resolved
+    });
+  }
+}

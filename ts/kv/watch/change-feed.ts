@@ -1,0 +1,256 @@
+import type { Timer } from '../../base/clock.js';
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { isUnhealthy } from '../../multiraft/disk-health.js';
+import type { Replica } from '../../multiraft/replica.js';
+import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
+import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
+import { frameBody } from '../../proto/frame.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
+import { ReadRound } from '../reads/read-round.js';
+import { DISCARD_RESPONSE } from '../requester.js';
+import { type Watcher, WatcherSet } from './watchers.js';
+
+/** How often the feed proposes a command that keeps the group's change log enabled. */
+const RETENTION_RENEW_MS = LIMITS.changeLogRetentionMs / 10;
+/** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
+const SWEEP_MS = 1_000;
+const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
+/**
+ * A watcher that has advanced this far without a match is sent its new position. Its old position would soon be
+ * discarded, so it could not resume on another replica.
+ */
+const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
+/** Watchers within this distance of the most advanced watcher are scanned together with it. */
+const HEAD_WINDOW_BYTES = 256 * KiB;
+/**
+ * While watchers are waiting, committed entries are applied immediately. The next apply is then delayed by 1 ms, plus 1
+ * ms for each multiple of this many bytes of changes.
+ */
+const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
+
+const UNBOUNDED = new Uint8Array(0);
+const ALL_KEYS = {
+  cluster: '',
+  first: UNBOUNDED,
+  end: UNBOUNDED,
+  nextUnsentKey: UNBOUNDED,
+  kinds: 0xff,
+  pageBytes: 128 * KiB,
+};
+
+/**
+ * Serves watches from one group's change log, as far as the local replica has applied it.
+ *
+ * The feed does not buffer changes. Watch requests wait here, and the keys of new changes are read once for all of
+ * them. Each matching watcher then receives a page of changes, which is read like a scan page.
+ */
+export class ChangeFeed {
+  readonly #context: KvContext;
+  readonly #replica: Replica<PendingRequest>;
+  readonly #readExecutor: ReadExecutor;
+  readonly #budget: RequestBudget;
+  readonly #watchers = new WatcherSet();
+  /** The end of the change log at the last scan, when the applied index was at least `#scannedAppliedIndex`. */
+  #endPosition = 0;
+  #scannedAppliedIndex = -1;
+  #isScanning = false;
+  #scanCount = 0;
+  #hadLeader = true;
+  #lastSweepPosition = 0;
+  #retentionRenewedAt = Number.NEGATIVE_INFINITY;
+  #sweepTimer: Timer | null = null;
+  #applyCooldown: Timer | null = null;
+  #lastApplyPosition = 0;
+
+  /** @param budget - The node-wide budget for watchers. */
+  constructor(context: KvContext, replica: Replica<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
+    this.#context = context;
+    this.#replica = replica;
+    this.#readExecutor = readExecutor;
+    this.#budget = budget;
+  }
+
+  /** True if this follower cannot apply entries because its disk is full or stalled, while its leader continues. */
+  get isStalled(): boolean {
+    const { health, role, leader } = this.#replica.raft;
+    return isUnhealthy(health) && role !== 'leader' && leader !== 0;
+  }
+
+  /**
+   * Handles a watch request.
+   *
+   * @throws EraftError if the request is rejected.
+   */
+  handle(request: ChangeRequest, pending: PendingRequest): void {
+    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (identityError !== null) throw identityError;
+    const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
+    if (!this.#budget.hasCapacityFor(bytes))
+      throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
+    pending.charge(this.#budget, bytes);
+    if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
+    else this.#servePage(request, pending);
+    this.#renewRetention();
+    this.#requestApply();
+    this.#scanChanges();
+    this.#scheduleSweep();
+  }
+
+  /** Called in each turn of the replica. */
+  onApplied(): void {
+    if (this.#watchers.isEmpty) return;
+    this.#requestApply();
+    this.#scanChanges();
+  }
+
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    this.#sweepTimer?.cancel();
+    this.#applyCooldown?.cancel();
+    this.#fail(this.#watchers.all, makeError(false));
+  }
+
+  #servePage(request: ChangeRequest, pending: PendingRequest): void {
+    const { multiRaft } = this.#context;
+    const round = new ReadRound(this.#replica, multiRaft.bufferPool, 0);
+    round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
+    this.#readExecutor.add(round);
+    multiRaft.requestTurn();
+  }
+
+  #renewRetention(): void {
+    const { clock, stateMachine } = this.#context;
+    if (clock.now() - this.#retentionRenewedAt < RETENTION_RENEW_MS) return;
+    this.#retentionRenewedAt = clock.now();
+    const { id } = this.#replica;
+    const descriptor = stateMachine.keyRange(id);
+    if (descriptor === null || descriptor.system) return;
+    this.#context.submit(
+      encodeSingleCommand(id, COMMAND.retainChanges, descriptor.start.length > 0 ? descriptor.start : SMALLEST_KEY),
+      DISCARD_RESPONSE,
+    );
+  }
+
+  /** Requests an apply of the committed entries. A cooldown keeps apply batches large under load. */
+  #requestApply(): void {
+    if (this.#applyCooldown !== null || this.#replica.applier.isIdle) return;
+    const { clock, limits } = this.#context;
+    const cooldownMs = Math.min(
+      1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_DELAY_BYTES_PER_MS,
+      limits.applyIdleMs,
+    );
+    this.#lastApplyPosition = this.#endPosition;
+    this.#applyCooldown = clock.after(cooldownMs, () => {
+      this.#applyCooldown = null;
+      if (!this.#watchers.isEmpty) this.#requestApply();
+    });
+    this.#replica.applyNow();
+    this.#replica.schedule();
+  }
+
+  /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
+  #scanChanges(): void {
+    if (this.#isScanning || this.#replica.isStopped) return;
+    const { id: group, applier } = this.#replica;
+    const { applied } = applier;
+    const position = this.#nextScanPosition(applied !== this.#scannedAppliedIndex);
+    if (position === Number.POSITIVE_INFINITY) return;
+    const { stateMachine, multiRaft } = this.#context;
+    this.#isScanning = true;
+    this.#scanCount += 1;
+    const tag = multiRaft.tags.register((status, bytes, start, end) => {
+      const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
+      if (status === 0) this.#onPage(body, applied);
+      else
+        this.#fail(
+          this.#watchers.atPosition(position),
+          new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', `${body}`),
+        );
+      this.#isScanning = false;
+      this.#scanChanges();
+    });
+    const request = { ...ALL_KEYS, group, position, keysOnly: true, longPoll: false };
+    stateMachine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
+  }
+
+  /**
+   * Returns the position to scan next, or Infinity if there is none. Scans alternate between the oldest and the newest
+   * watchers, so that a watcher that is catching up does not delay the others.
+   */
+  #nextScanPosition(mayHaveGrown: boolean): number {
+    const positions = [...this.#watchers.positions];
+    const unscanned = positions.filter(
+      (position) => position < this.#endPosition || (mayHaveGrown && position === this.#endPosition),
+    );
+    if (unscanned.length === 0) return mayHaveGrown ? lowest(positions) : Number.POSITIVE_INFINITY;
+    const minPosition = this.#scanCount % 2 === 0 ? 0 : unscanned.reduce((a, b) => Math.max(a, b)) - HEAD_WINDOW_BYTES;
+    return lowest(unscanned.filter((position) => position >= minPosition));
+  }
+
+  #onPage(body: Buffer, applied: number): void {
+    const { endPosition } = this.#watchers.advanceThrough(body, ({ request, pending }, position) =>
+      this.#servePage({ ...request, position }, pending),
+    );
+    if (this.#scannedAppliedIndex < 0) this.#lastApplyPosition = endPosition;
+    this.#endPosition = endPosition;
+    this.#scannedAppliedIndex = applied;
+    if (endPosition - this.#lastSweepPosition >= SWEEP_BYTES) this.#sweep();
+  }
+
+  #scheduleSweep(): void {
+    if (this.#watchers.isEmpty) return;
+    this.#sweepTimer ??= this.#context.clock.after(SWEEP_MS, () => {
+      this.#sweepTimer = null;
+      this.#redirectIfIsolated();
+      this.#sweep();
+      this.#scheduleSweep();
+    });
+  }
+
+  /**
+   * Redirects watchers to another node if this replica receives no changes, because it has no leader or its disk is
+   * stalled. Otherwise they would wrongly conclude that nothing has changed.
+   */
+  #redirectIfIsolated(): void {
+    const { role, leader } = this.#replica.raft;
+    // A follower that receives from its leader but cannot respond gets no new entries either.
+    const hasLeader = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
+    const isIsolated = this.isStalled || !(hasLeader || this.#hadLeader);
+    if (isIsolated) for (const { pending } of this.#watchers.all) this.#context.rejectNotLeader(pending);
+    this.#hadLeader = hasLeader;
+  }
+
+  /**
+   * Removes abandoned watchers. Sends an empty page with the current position to watchers that are near their deadline
+   * or have advanced far.
+   */
+  #sweep(): void {
+    const nearDeadline = this.#context.clock.now() + 2 * SWEEP_MS;
+    this.#lastSweepPosition = this.#endPosition;
+    for (const watcher of this.#watchers.all) {
+      const { pending, request, cohort } = watcher;
+      if (
+        !pending.releaseIfAbandoned() &&
+        pending.deadline > nearDeadline &&
+        cohort.position - request.position < PROGRESS_NOTIFY_BYTES
+      )
+        continue;
+      this.#watchers.delete(watcher);
+      pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
+    }
+  }
+
+  #fail(watchers: readonly Watcher[], error: EraftError): void {
+    for (const watcher of watchers) {
+      this.#watchers.delete(watcher);
+      this.#context.reject(watcher.pending, error);
+    }
+  }
+}
+
+function lowest(positions: readonly number[]): number {
+  return positions.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
+}

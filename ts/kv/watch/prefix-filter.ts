@@ -1,0 +1,58 @@
+// A filter that rules out, in one pass over a key, that any of a set of ranges contains it. Each range is represented
+// by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the prefix or the
+// key itself. The cost of a lookup does not depend on the number of ranges.
+import type { Interval } from './range-index.js';
+
+/** Longer prefixes are truncated. */
+const PREFIX_BYTES_MAX = 128;
+
+export class PrefixFilter {
+  /** The number of ranges for each prefix hash, and below for each prefix length. */
+  readonly #countByHash = new Map<number, number>();
+  readonly #countByLength: number[] = [];
+
+  add(range: Interval): void {
+    this.#adjustCounts(range, 1);
+  }
+
+  delete(range: Interval): void {
+    this.#adjustCounts(range, -1);
+  }
+
+  /** Returns false if no range contains the key in `bytes[start, end)`. May return false positives. */
+  mayContain(bytes: Uint8Array, start: number, end: number): boolean {
+    const longest = Math.min(end - start, this.#countByLength.length - 1);
+    for (let length = 0, hash = 0; length <= longest; hash = extendHash(hash, bytes[start + length++] ?? 0)) {
+      if (this.#countByLength[length] !== 0 && this.#countByHash.has(hash)) return true;
+    }
+    return false;
+  }
+
+  #adjustCounts(range: Interval, delta: number): void {
+    const length = Math.min(commonPrefixLength(range), PREFIX_BYTES_MAX);
+    let hash = 0;
+    for (let i = 0; i < length; i++) hash = extendHash(hash, range.first.charCodeAt(i));
+    const count = (this.#countByHash.get(hash) ?? 0) + delta;
+    if (count === 0) this.#countByHash.delete(hash);
+    else this.#countByHash.set(hash, count);
+    while (this.#countByLength.length <= length) this.#countByLength.push(0);
+    this.#countByLength[length] = (this.#countByLength[length] ?? 0) + delta;
+  }
+}
+
+/**
+ * Returns the length of the prefix that all keys of the range share. That is the common prefix of the bounds, plus one
+ * byte if the range is like [`ab`, `ac`).
+ */
+function commonPrefixLength({ first, end }: Interval): number {
+  let commonLength = 0;
+  while (commonLength < first.length && first[commonLength] === end[commonLength]) commonLength++;
+  const endIsSuccessor =
+    end.length === commonLength + 1 && end.charCodeAt(commonLength) === first.charCodeAt(commonLength) + 1;
+  return endIsSuccessor ? commonLength + 1 : commonLength;
+}
+
+/** Adds one byte to a rolling hash. The result has 30 bits, so V8 stores it without an allocation. */
+function extendHash(hash: number, byte: number): number {
+  return Math.imul(hash + byte + 1, 0x2c1b_3c6d) & 0x3fff_ffff;
+}

@@ -1,0 +1,120 @@
+import { toLatin1 } from '../../base/bytes.js';
+import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
+import type { PendingRequest } from '../pending-request.js';
+import { PrefixFilter } from './prefix-filter.js';
+import { type Interval, RangeIndex, UNBOUNDED_END } from './range-index.js';
+
+/** A request that waits for a change. */
+export interface Watcher extends Interval {
+  readonly request: ChangeRequest;
+  readonly pending: PendingRequest;
+  cohort: Cohort;
+}
+
+/**
+ * The watchers that are at the same position in the change log. They advance together, at the cost of a single update.
+ */
+interface Cohort {
+  position: number;
+  readonly members: Set<Watcher>;
+}
+
+// SAFETY: a watcher's position advances while it waits.
+// Claim:   a watcher never skips a change that matches it.
+// Why:     a cohort starts to advance only at a change that begins exactly at its position. From there every change is
+//          looked up, and a matching watcher leaves the cohort before that change.
+// Assumes: the page is unfiltered, so it contains the changes of every kind and key.
+// Tested:  test/kv/watchers.test.ts
+/** The waiting watchers of one group, indexed by key range and by position in the change log. */
+export class WatcherSet {
+  /** Keyed by position. */
+  readonly #cohorts = new Map<number, Cohort>();
+  readonly #index = new RangeIndex<Watcher>();
+  readonly #prefixFilter = new PrefixFilter();
+  #lastId = 0;
+
+  get isEmpty(): boolean {
+    return this.#cohorts.size === 0;
+  }
+
+  get all(): Watcher[] {
+    return [...this.#cohorts.values()].flatMap(({ members }) => [...members]);
+  }
+
+  /** The positions at which watchers are waiting. */
+  get positions(): Iterable<number> {
+    return this.#cohorts.keys();
+  }
+
+  atPosition(position: number): Watcher[] {
+    return [...(this.#cohorts.get(position)?.members ?? [])];
+  }
+
+  add(request: ChangeRequest, pending: PendingRequest): void {
+    const { position } = request;
+    const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
+    const [first, end] = [toLatin1(request.first), toLatin1(request.end) || UNBOUNDED_END];
+    const watcher = { first, end, id: ++this.#lastId, request, pending, cohort };
+    this.#cohorts.set(position, cohort);
+    cohort.members.add(watcher);
+    this.#index.add(watcher);
+    this.#prefixFilter.add(watcher);
+  }
+
+  delete(watcher: Watcher): void {
+    const { cohort } = watcher;
+    if (!cohort.members.delete(watcher)) return;
+    this.#index.delete(watcher);
+    this.#prefixFilter.delete(watcher);
+    if (cohort.members.size === 0 && this.#cohorts.get(cohort.position) === cohort)
+      this.#cohorts.delete(cohort.position);
+  }
+
+  /**
+   * Advances all watchers that are positioned within a ChangePage, up to their first matching change or the end of the
+   * page.
+   *
+   * @param onChange - Called for each watcher that matches the change at `position`, after it has been removed. Must
+   *   not add watchers.
+   */
+  advanceThrough(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
+    const page = new ChangeReader(body);
+    let cohort: Cohort = { position: 0, members: new Set() };
+    const matches: Watcher[] = [];
+    while (page.next()) {
+      const { kind, position } = page;
+      cohort = this.#mergeCohortAt(cohort, position);
+      if (cohort.members.size === 0) continue;
+      if (kind === CHANGE.split) for (const watcher of cohort.members) matches.push(watcher);
+      else if (this.#prefixFilter.mayContain(body, page.keyStart, page.valueStart))
+        this.#index.findContaining(body.toString('latin1', page.keyStart, page.valueStart), matches);
+      for (let watcher = matches.pop(); watcher !== undefined; watcher = matches.pop()) {
+        if (watcher.cohort !== cohort || !matchesKind(watcher, kind)) continue;
+        this.delete(watcher);
+        onChange(watcher, position);
+      }
+    }
+    cohort = this.#mergeCohortAt(cohort, page.nextPosition);
+    cohort.position = page.nextPosition;
+    if (cohort.members.size > 0) this.#cohorts.set(cohort.position, cohort);
+    return page;
+  }
+
+  /** Merges the cohort that is waiting at `position`, if there is one, with the advancing cohort. */
+  #mergeCohortAt(advancing: Cohort, position: number): Cohort {
+    const waiting = this.#cohorts.get(position);
+    if (waiting === undefined) return advancing;
+    this.#cohorts.delete(position);
+    const [smaller, larger] =
+      waiting.members.size < advancing.members.size ? [waiting, advancing] : [advancing, waiting];
+    for (const watcher of smaller.members) {
+      watcher.cohort = larger;
+      larger.members.add(watcher);
+    }
+    return larger;
+  }
+}
+
+function matchesKind({ request }: Watcher, kind: number): boolean {
+  return kind === CHANGE.split || (request.kinds & (1 << kind)) !== 0;
+}

@@ -1,0 +1,68 @@
+import type { Clock, Random } from '../base/clock.js';
+import type { EraftError } from '../base/errors.js';
+import type { Build } from '../base/feature-level.js';
+import type { Labels } from '../base/labels.js';
+import type { Logger } from '../base/logger.js';
+import type { GroupConf } from '../proto/group-conf.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { Storage } from '../storage/index.js';
+import type { JoinRequest, Network } from '../transport/network.js';
+import type { BusyPoller } from './busy-poll.js';
+import type { NodeLimits, RaftTimeouts } from './options.js';
+import type { Replica, ReplicaListener } from './replica.js';
+import type { RequestTags } from './request-tags.js';
+import type { SnapshotFiles } from './snapshot/files.js';
+
+/**
+ * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
+ * errors.
+ *
+ * `Waiter` is the service's handle for a proposed batch. It is passed back in the `ReplicaListener` callbacks.
+ */
+export interface MultiRaftService<Waiter> {
+  /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
+  onReplicaAdded(group: Replica<Waiter>): ReplicaListener<Waiter>;
+  /** Called when a replica is removed. Its pending proposals and reads will never complete. */
+  onReplicaRemoved(group: Replica<Waiter>): void;
+  /** Called early in each turn, so that the service can submit proposals and reads. */
+  beforeTurn(): void;
+  /**
+   * Called after entries were applied, so that the service can send responses. Returns true if it submitted work to the
+   * storage engine.
+   */
+  afterApply(): boolean;
+  /** Called when the role, term or leader of a replica has changed. */
+  onRoleChange(group: Replica<Waiter>): void;
+  onTick(now: number): void;
+  onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
+  /** Called with a client frame that a joining node has sent to the peer port. */
+  onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
+  /** Called when a peer connects or disconnects. */
+  onConnected(node: number, connected: boolean): void;
+  /** Called when the node has failed. No pending request will complete. */
+  onFailed(error: EraftError): void;
+}
+
+export interface MultiRaftOptions {
+  /** The id of this node, which is also the id of its replica in the meta group. */
+  readonly id: ReplicaId;
+  /** The id and peer address of each node of the initial cluster, including this one. */
+  readonly initialCluster: ReadonlyMap<ReplicaId, string>;
+  /** The configuration, and its log index, that this node received when it joined a running cluster. */
+  readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
+  readonly metaGroupId: number;
+  readonly storage: Storage;
+  readonly snapshotFiles: (metaGroupId: number, tags: RequestTags) => SnapshotFiles;
+  readonly network: Network;
+  readonly clock: Clock;
+  /** If absent, the event loop sleeps between turns. */
+  readonly busyPoller?: BusyPoller | undefined;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly times: RaftTimeouts;
+  readonly clientAddress: string;
+  /** The labels of this node, such as its zone. */
+  readonly labels: Labels;
+  readonly build: Build;
+}

@@ -1,0 +1,197 @@
+import type { StateMachine } from '../../storage/index.js';
+import type { CoalescingTimer } from '../coalescing-timer.js';
+import type { NodeLimits } from '../options.js';
+
+const PENDING_BATCHES_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
+const EXECUTION_LAG_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.
+
+/**
+ * Decides when committed entries are executed (in memory) and when they are applied (written to RocksDB).
+ *
+ * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
+ * and large batches halve that cost, so it is deferred. If no client waits, as on a follower, execution is deferred
+ * too.
+ *
+ * The Raft core enforces safety rule 4 (applied ≤ min(commit, local durable index)): `target` never exceeds what a
+ * `Ready` has allowed.
+ */
+export class Applier {
+  readonly #stateMachine: StateMachine;
+  readonly #group: number;
+  readonly #limits: NodeLimits;
+  readonly #schedule: () => void;
+  readonly #pendingBatches: number[] = []; // the last index of each unfinished apply batch
+  #target: number;
+  #submittedForExecution: number; // the last index submitted for execution
+  #submittedForApply: number; // the last index submitted to be applied
+  #applied: number;
+  #awaitedResultIndex = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
+  #lastApplyCount = -1; // the store's write count at the last poll
+  #unappliedBytes = 0;
+  #applyDue = false;
+  #isUrgent = false;
+  #paused = false;
+  readonly #timer: CoalescingTimer;
+  readonly #onTimer = (): void => {
+    this.#applyDue = true;
+    this.#schedule();
+  };
+
+  constructor(
+    stateMachine: StateMachine,
+    group: number,
+    applied: number,
+    limits: NodeLimits,
+    schedule: () => void,
+    timer: CoalescingTimer,
+  ) {
+    this.#timer = timer;
+    this.#stateMachine = stateMachine;
+    this.#group = group;
+    this.#limits = limits;
+    this.#schedule = schedule;
+    this.#target = applied;
+    this.#submittedForExecution = applied;
+    this.#submittedForApply = applied;
+    this.#applied = applied;
+  }
+
+  /** The last index that is written to the store, and thus visible to reads. */
+  get applied(): number {
+    return this.#applied;
+  }
+
+  get target(): number {
+    return this.#target;
+  }
+
+  /** The number of apply batches that the storage engine has not finished. */
+  get pendingBatches(): number {
+    return this.#pendingBatches.length;
+  }
+
+  /** True while the storage engine is executing or applying entries of this replica. */
+  get awaitsStorage(): boolean {
+    return this.#pendingBatches.length > 0 || this.#awaitedResultIndex !== 0;
+  }
+
+  /** True if nothing more can be submitted now. */
+  get isIdle(): boolean {
+    return (
+      this.#paused || this.#submittedForApply >= this.#target || this.#pendingBatches.length >= PENDING_BATCHES_MAX
+    );
+  }
+
+  /**
+   * True if execution lags so much that new commands should be delayed. They then share fewer entries, which bounds the
+   * work, because each entry has a cost budget.
+   */
+  get isBehind(): boolean {
+    if (this.#awaitedResultIndex === 0) return false;
+    const lag = this.#awaitedResultIndex - this.#stateMachine.executedIndex(this.#group);
+    if (lag <= 0) this.#awaitedResultIndex = 0;
+    return lag > EXECUTION_LAG_MAX;
+  }
+
+  /** Allows entries up to `target` to be applied. `bytes` is the size of the entries appended since the last call. */
+  allowUpTo(target: number, bytes: number): void {
+    if (target > this.#target) this.#target = target;
+    this.#unappliedBytes += bytes;
+  }
+
+  /** Stops submitting work, because a snapshot is about to replace the state machine. */
+  pause(): void {
+    this.#paused = true;
+  }
+
+  /** Resumes after a snapshot installation that failed without changing the state machine. */
+  resume(): void {
+    this.#paused = false;
+  }
+
+  /** Resumes after a snapshot at `index` has replaced the state machine. */
+  resetTo(index: number): void {
+    this.#paused = false;
+    this.#applyDue = false;
+    this.#unappliedBytes = 0;
+    this.#pendingBatches.length = 0;
+    this.#awaitedResultIndex = 0;
+    this.#target = index;
+    this.#submittedForExecution = index;
+    this.#submittedForApply = index;
+    this.#applied = index;
+  }
+
+  /** Makes the next `run` apply without delay, because a request waits for the write. */
+  requestApply(): void {
+    this.#applyDue = true;
+    this.#isUrgent = true;
+  }
+
+  /**
+   * Executes the entries whose results are needed, and applies entries if that is due. Returns true if the applied
+   * index has advanced synchronously.
+   *
+   * @param wantsResults - Returns whether a client waits for the results of entries in (from, to].
+   */
+  run(wantsResults: (from: number, to: number) => boolean): boolean {
+    if (this.#paused) return false;
+    if (this.#submittedForApply >= this.#target) {
+      this.#applyDue = false;
+      this.#isUrgent = false;
+      return false;
+    }
+    const needsResults = wantsResults(this.#submittedForExecution, this.#target);
+    const due = this.#applyDue || this.#unappliedBytes >= this.#limits.applyLagBytesMax;
+    if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(needsResults);
+    if (needsResults) {
+      if (!this.#stateMachine.execute(this.#group, this.#target)) this.#awaitedResultIndex = this.#target;
+      this.#submittedForExecution = this.#target;
+    }
+    if (!due) this.#timer.schedule(this.#onTimer, this.#limits.applyIdleMs);
+    return false;
+  }
+
+  #apply(needsResults: boolean): boolean {
+    const to = this.#target;
+    this.#submittedForExecution = to;
+    this.#submittedForApply = to;
+    this.#unappliedBytes = 0;
+    this.#applyDue = false;
+    const done = this.#stateMachine.apply(this.#group, to, needsResults, this.#isUrgent);
+    this.#isUrgent = false;
+    if (done) this.#applied = to;
+    else {
+      this.#pendingBatches.push(to);
+      if (needsResults) this.#awaitedResultIndex = to;
+    }
+    return done;
+  }
+
+  /**
+   * Returns whether the apply thread may have made progress for this replica.
+   * @param applyCount - The number of writes to the store so far, over all groups.
+   */
+  mayHaveProgressed(applyCount: number): boolean {
+    return this.#awaitedResultIndex !== 0 || (this.#pendingBatches.length > 0 && applyCount !== this.#lastApplyCount);
+  }
+
+  /** Reads the applied index from the storage engine. Returns whether it has advanced. */
+  pollProgress(applyCount: number): boolean {
+    if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#group))
+      this.#awaitedResultIndex = 0;
+    // The index that the storage reports may already belong to the snapshot being installed.
+    if (this.#paused && this.#pendingBatches.length === 0) return false;
+    if (applyCount === this.#lastApplyCount) return false;
+    this.#lastApplyCount = applyCount;
+    const applied = this.#stateMachine.appliedIndex(this.#group);
+    while ((this.#pendingBatches[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#pendingBatches.shift();
+    if (applied <= this.#applied) return false;
+    this.#applied = applied;
+    return true;
+  }
+
+  stop(): void {
+    this.#timer.cancel(this.#onTimer);
+  }
+}

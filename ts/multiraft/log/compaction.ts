@@ -1,0 +1,114 @@
+import type { Logger } from '../../base/logger.js';
+import type { Storage, StorageProgress } from '../../storage/index.js';
+import type { NodeLimits } from '../options.js';
+import type { Replica } from '../replica.js';
+import { compactionIndex, exceedsLogLimits, type LogUsage, type RetentionInput } from './retention.js';
+
+const FLUSH_INTERVAL_MS = 1_000;
+/** Checking on every tick would cost too much on a node with a thousand active groups. */
+const CHECK_INTERVAL_MS = 250;
+
+type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
+
+export interface LogCompactorOptions {
+  readonly id: number;
+  readonly storage: Storage;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly logUsage: LogUsage;
+}
+
+/** Compacts the log of one replica as far as the retention policy allows. */
+export class LogCompactor<Waiter> {
+  readonly #group: Replica<Waiter>;
+  readonly #options: LogCompactorOptions;
+  readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
+  #requestedIndex = 0; // The applied index at which compaction was requested, or zero if no request is pending.
+  /** This replica's contribution to `LogUsage`. */
+  #bytes = 0;
+  #entries = 0;
+  #compactionTarget = 0; // the highest index that the storage was asked to compact
+  #lastCheckAt = Number.NEGATIVE_INFINITY;
+  #lastFlushCount = -1; // the store's flush count at the last check
+
+  /** @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. */
+  constructor(
+    group: Replica<Waiter>,
+    options: LogCompactorOptions,
+    snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>,
+  ) {
+    this.#group = group;
+    this.#options = options;
+    this.#snapshotRetention = snapshotRetention;
+    options.logUsage.groupCount += 1;
+  }
+
+  /** Requests compaction of all but the newest entries, as soon as the store has flushed the current applied index. */
+  request(): void {
+    this.#requestedIndex = this.#group.applier.applied;
+  }
+
+  /** Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more. */
+  maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
+    const { logBytes, diskFull } = disk;
+    const { storage, limits, logUsage: total } = this.#options;
+    const { id: group, raft, applier } = this.#group;
+    if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
+    if (isQuiescent && !this.#needsCheck(disk)) return;
+    this.#lastCheckAt = now;
+    this.#lastFlushCount = disk.flushCount;
+    const compacted = Math.min(storage.log.compactedIndex(group), applier.applied);
+    if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
+    this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
+    const flushed = storage.stateMachine.flushedIndex(group);
+    const requested = this.#requestedIndex > 0;
+    const { retainAfterIndex, logLimitFactor } = this.#snapshotRetention();
+    const target = compactionIndex({
+      raft,
+      total,
+      limits,
+      flushed,
+      retainAfterIndex,
+      logLimitFactor: diskFull ? 1 : logLimitFactor,
+      requested,
+    });
+    // Each call wakes a thread, so a quiescent replica makes it only if the target has advanced.
+    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget))
+      storage.log.compact(group, target);
+    this.#compactionTarget = Math.max(this.#compactionTarget, target);
+    if (flushed >= this.#requestedIndex) this.#requestedIndex = 0;
+    const isTooLong = exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
+    if (!isTooLong && !requested) return;
+    if (now - total.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushed >= applier.applied) return;
+    total.lastFlushRequestAt = now;
+    storage.stateMachine.flush();
+  }
+
+  /** Removes this replica from the node's totals. */
+  stop(): void {
+    this.#updateUsage(0, 0);
+    this.#options.logUsage.groupCount -= 1;
+  }
+
+  /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
+  #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
+    const { limits, logUsage: total } = this.#options;
+    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#group.raft.firstIndex;
+    const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
+    return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
+  }
+
+  #updateUsage(bytes: number, entries: number): void {
+    const { logUsage } = this.#options;
+    logUsage.bytes += bytes - this.#bytes;
+    logUsage.entries += entries - this.#entries;
+    this.#bytes = bytes;
+    this.#entries = entries;
+  }
+
+  #onCompacted(index: number): void {
+    const { raft } = this.#group;
+    raft.onCompacted(index);
+    this.#options.logger.debug('compacted the log', { replica: this.#options.id, firstIndex: index + 1 });
+  }
+}

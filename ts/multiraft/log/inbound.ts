@@ -1,0 +1,158 @@
+import { EraftError } from '../../base/errors.js';
+import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
+import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
+import type { IncomingMessage } from '../../proto/peer-frames.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { Entry, Message } from '../../raft/messages.js';
+import {
+  type LogStore,
+  RECORD_HEADER_BYTES,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
+  RECORD_KINDS,
+} from '../../storage/index.js';
+import { LOG_TIME_STEP_MS_MAX } from './log-clock.js';
+import { type BufferPool, Slab, type StagingArea } from './staging.js';
+
+const EMPTY = new Float64Array(0);
+const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
+/**
+ * The largest allowed gap between the revisions of consecutive entries. Restoring a cluster skips 2^32 revisions, and a
+ * cross-shard transaction raises each shard's revision above those of the others.
+ */
+export const REVISIONS_SKIPPED_MAX = 2 ** 33;
+/** The position, log time and revision at the end of a log. The next record must not have lower values. */
+export interface LogEnd {
+  readonly index: number;
+  readonly term: number;
+  readonly time: number;
+  readonly nextRevision: number;
+}
+
+/**
+ * Handles the records of incoming appends: copies them for the rest of the turn, has the storage engine verify each
+ * one, and extracts the indexes, terms and sizes that the Raft core needs.
+ */
+export class InboundAppends {
+  readonly slab: Slab;
+  readonly #log: LogStore;
+  readonly #stage: StagingArea;
+  readonly #build: BuildInfo;
+  #inspected = EMPTY;
+
+  constructor(log: LogStore, stage: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
+    this.slab = new Slab(bufferPool);
+    this.#log = log;
+    this.#stage = stage;
+    this.#build = build;
+  }
+
+  /**
+   * Returns the message to pass to the Raft core, with its entries filled in.
+   *
+   * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
+   * @param hasPrevEntry - True if the local log has the entry that precedes the records. That entry's time and revision
+   *   then cannot exceed those of `logEnd`.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
+   */
+  accept(
+    { message, entries, group, start, end }: IncomingMessage,
+    tail: Uint8Array,
+    logEnd: LogEnd,
+    hasPrevEntry: boolean,
+  ): Message {
+    if (message.type !== 'append' || message.last === message.index) return message;
+    const count = message.last - message.index;
+    if (count > (end - start) / RECORD_HEADER_BYTES)
+      throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
+    if (this.#inspected.length < count * RECORD_INFO_LENGTH)
+      this.#inspected = new Float64Array(2 * count * RECORD_INFO_LENGTH);
+    const offset = this.slab.allocate(end - start);
+    this.slab.bytes.set(tail.subarray(start, end), offset);
+    const validCount = this.#log.inspectRecords(
+      this.slab.bytes,
+      offset,
+      this.slab.used,
+      this.#inspected.subarray(0, count * RECORD_INFO_LENGTH),
+    );
+    if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
+    const { index, logTerm } = message;
+    const prevRecord =
+      index === logEnd.index && logTerm === logEnd.term ? logEnd : this.#stage.find({ index, term: logTerm, bytes: 0 });
+    let lowerBound: LogEnd = {
+      index,
+      term: logTerm,
+      time: prevRecord?.time ?? 0,
+      nextRevision: prevRecord?.nextRevision ?? 0,
+    };
+    let upperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : lowerBound;
+    let position = offset;
+    for (let i = 0; i < count; i++) {
+      const record = this.#validateRecord(i, group, message.term, lowerBound, upperBound);
+      const { kind, bytes, time, nextRevision } = record;
+      const { index, term } = record;
+      const entry: Entry =
+        kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
+      entries.push(entry);
+      const end = position + bytes;
+      this.#stage.add({ entry, slab: this.slab, start: position, end, kind, time, nextRevision, from: message.from });
+      position = end;
+      lowerBound = record;
+      upperBound = record;
+    }
+    return message;
+  }
+
+  /**
+   * Validates inspected record `i` against its predecessor. The predecessor's time and revision are known to lie
+   * between those of `lowerBound` and `upperBound`; zero means that the bound is unknown.
+   */
+  #validateRecord(
+    i: number,
+    group: number,
+    term: number,
+    lowerBound: LogEnd,
+    upperBound: LogEnd,
+  ): LogEnd & { kind: number; bytes: number } {
+    const field = (fieldOffset: number): number => this.#inspected[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
+    const record = {
+      index: field(RECORD_INFO.index),
+      term: field(RECORD_INFO.term),
+      time: field(RECORD_INFO.time),
+      nextRevision: field(RECORD_INFO.firstRevision) + field(RECORD_INFO.count),
+      kind: field(RECORD_INFO.kind),
+      bytes: field(RECORD_INFO.bytes),
+    };
+    const label = `record ${record.index} of term ${record.term}`;
+    if (field(RECORD_INFO.group) !== group)
+      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${group}`);
+    if (record.index !== lowerBound.index + 1) throw malformed(`${label} does not follow index ${lowerBound.index}`);
+    if (record.term < lowerBound.term || record.term > term)
+      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${term}`);
+    if (!KINDS.has(record.kind))
+      throw malformed(`${label} has kind ${record.kind}, which this version of eraft does not support`);
+    const { time, nextRevision } = upperBound;
+    if (record.time < lowerBound.time || (time > 0 && record.time - time > LOG_TIME_STEP_MS_MAX))
+      throw malformed(`${label} has log time ${record.time}, which cannot follow ${time}`);
+    const firstRevision = field(RECORD_INFO.firstRevision);
+    if (
+      firstRevision < lowerBound.nextRevision ||
+      (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)
+    )
+      throw malformed(`${label} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
+    return record;
+  }
+
+  /** Decodes a configuration on receipt, because an invalid one that got committed would fail every replica. */
+  #decodeConfEntry(index: number, term: number, start: number, bytes: number): Entry {
+    const payload = this.slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
+    const conf = decodeGroupConf(payload);
+    const versionError = checkBuildNotTooOld(conf.level, this.#build);
+    if (versionError !== '') throw new EraftError('ERAFT_BAD_REQUEST', versionError);
+    return { index, term, bytes, conf: confStateOf(conf) };
+  }
+
+  clear(): void {
+    this.slab.clear();
+  }
+}

@@ -1,0 +1,102 @@
+import { encodeGroupConf } from '../../proto/group-conf.js';
+import { encodeSplit } from '../../proto/split-record.js';
+import type { ShardOrigin } from '../../proto/splitting.js';
+import type { Entry } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
+import type { ConfEntries } from '../membership/conf-entries.js';
+import type { GroupMembers } from '../membership/group-members.js';
+import { childConf, type SplitTracker } from '../shards/splits.js';
+import type { Applier } from './applier.js';
+import type { LogTail } from './log-tail.js';
+import type { PendingRecord, Proposals } from './proposals.js';
+import { recordBytes } from './staging.js';
+
+/** The parts of a replica that `LeaderEntries` uses. */
+interface LeaderEntriesDeps {
+  readonly id: number;
+  readonly raft: RaftNode;
+  readonly applier: Applier;
+  readonly proposals: Proposals<unknown>;
+  readonly splits: SplitTracker;
+}
+
+/**
+ * Creates the entries that a leader appends on its own behalf: the no-op entry of its term, configurations and splits.
+ */
+export class LeaderEntries {
+  readonly #group: LeaderEntriesDeps;
+  readonly #logTail: LogTail;
+  readonly #confEntries: ConfEntries;
+  readonly #membership: GroupMembers;
+  #noopEntry: Entry = { index: 0, term: 0, bytes: 0 };
+
+  constructor(group: LeaderEntriesDeps, logTail: LogTail, confEntries: ConfEntries, membership: GroupMembers) {
+    this.#group = group;
+    this.#logTail = logTail;
+    this.#confEntries = confEntries;
+    this.#membership = membership;
+  }
+
+  /** The last no-op entry that this replica created. */
+  get noopEntry(): Entry {
+    return this.#noopEntry;
+  }
+
+  /** Builds the record for the no-op entry with which this replica's leadership starts. */
+  onBecomeLeader(noopEntry: Entry): void {
+    this.#noopEntry = noopEntry;
+    this.#logTail.onBecomeLeader();
+    this.#confEntries.onBecomeLeader(noopEntry.index);
+    this.#logTail.seal(
+      noopEntry,
+      RECORD_KINDS.noop,
+      this.#group.proposals.internalRecord(this.#membership.noopPayload),
+    );
+  }
+
+  /** Proposes the next configuration, if one is needed. Only one can be uncommitted at a time. */
+  proposeConf(): void {
+    const { raft, proposals } = this.#group;
+    const next = this.#confEntries.nextProposal(raft, this.#mayReconfigure());
+    if (next === null) return;
+    const record = proposals.internalRecord(next.payload);
+    const proposed = raft.proposeConf(sizeOf(record), next.configuration);
+    if ('rejected' in proposed) return;
+    this.#confEntries.onProposed(proposed.index);
+    this.#seal(proposed.index, RECORD_KINDS.conf, record);
+  }
+
+  /** Returns the reason why the group cannot split now, or an empty string if it can. */
+  splitBlocker(): string {
+    return this.#mayReconfigure() ? this.#confEntries.splitBlocker(this.#group.raft) : 'another split is in progress';
+  }
+
+  /** Returns an empty string if the split was appended to the log, or otherwise the reason why it has to wait. */
+  proposeSplit(key: Uint8Array, id: number, origin: ShardOrigin): string {
+    const { raft, proposals, splits } = this.#group;
+    const conf = encodeGroupConf(childConf(this.#membership.conf, this.#group.id, origin));
+    const record = proposals.internalRecord(encodeSplit({ group: id, key, conf }));
+    const proposed = raft.propose(sizeOf(record));
+    if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';
+    this.#seal(proposed.index, RECORD_KINDS.split, record);
+    splits.onSplitAppended(proposed.index);
+    return '';
+  }
+
+  /**
+   * Returns whether no split is in progress. A leader knows all splits in its log only after applying its no-op entry.
+   */
+  #mayReconfigure(): boolean {
+    const { applier, splits } = this.#group;
+    return applier.applied >= this.#noopEntry.index && splits.isComplete(applier.applied);
+  }
+
+  #seal(index: number, kind: number, record: PendingRecord<unknown>): void {
+    this.#logTail.seal({ index, term: this.#group.raft.term, bytes: sizeOf(record) }, kind, record);
+  }
+}
+
+function sizeOf(record: PendingRecord<unknown>): number {
+  return recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
+}

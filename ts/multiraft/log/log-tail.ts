@@ -1,0 +1,93 @@
+import type { Clock } from '../../base/clock.js';
+import type { Entry } from '../../raft/messages.js';
+import { type GroupRecovery, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
+import { type LogEnd, REVISIONS_SKIPPED_MAX } from './inbound.js';
+import { LogClock } from './log-clock.js';
+import type { PendingRecord } from './proposals.js';
+import { type StagedRecord, StagingArea } from './staging.js';
+
+/** The revision of a group's first command. */
+const FIRST_REVISION = 1;
+
+/**
+ * The end of a replica's log: the records staged in this turn, and the log time and revision that the next continues
+ * from.
+ */
+export class LogTail {
+  readonly stage = new StagingArea();
+  readonly #log: LogStore;
+  readonly #group: number;
+  readonly #clock: LogClock;
+  #end: LogEnd;
+  #revisionFloor = 0;
+
+  constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
+    this.#log = log;
+    this.#group = group;
+    this.#clock = new LogClock(clock);
+    // An empty log reports revision 0, which is reserved elsewhere for "no such key" and "no session".
+    this.#end = { index: lastIndex, term, time: lastTime, nextRevision: Math.max(FIRST_REVISION, nextRevision) };
+  }
+
+  get end(): LogEnd {
+    return this.#end;
+  }
+
+  /** The log time of the last record, and the time that this leader would give a new record now. */
+  get time(): { readonly last: number; readonly now: number } {
+    return { last: this.#end.time, now: this.#clock.peek(this.#end.time) };
+  }
+
+  /** Called after a snapshot has replaced the state machine and the log. */
+  resetTo(end: LogEnd): void {
+    this.#end = end;
+  }
+
+  onBecomeLeader(): void {
+    this.#clock.start();
+  }
+
+  /** Makes the next record start above `revision`, skipping at most `REVISIONS_SKIPPED_MAX` revisions. */
+  raiseRevision(revision: number): void {
+    this.#revisionFloor = Math.max(this.#revisionFloor, revision);
+  }
+
+  /** Writes the record's header and stages the record. It becomes the end of the log, because a leader only appends. */
+  seal(entry: Entry, kind: number, { slab, start, end, commands }: Omit<PendingRecord<unknown>, 'waiters'>): void {
+    const { index, term } = entry;
+    const time = this.#clock.next(this.#end.time);
+    const skipped = Math.min(Math.max(0, this.#revisionFloor + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
+    const firstRevision = this.#end.nextRevision + skipped;
+    this.#revisionFloor = 0;
+    const group = this.#group;
+    const sealedEnd = this.#log.sealRecord(
+      slab.bytes,
+      start,
+      end,
+      kind,
+      group,
+      index,
+      term,
+      time,
+      firstRevision,
+      commands,
+    );
+    const nextRevision = firstRevision + commands;
+    this.stage.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
+    this.#end = { index, term, time, nextRevision };
+  }
+
+  /** Returns the record that was received or created for `entry` in this turn. */
+  find(entry: Entry): StagedRecord {
+    const staged = this.stage.find(entry);
+    if (staged === undefined) throw new Error(`no record is staged for entry ${entry.index} of term ${entry.term}`);
+    return staged;
+  }
+
+  /** Makes this record the end of the log. Returns its payload if it is a configuration, and null otherwise. */
+  onAppended({ entry, kind, time, nextRevision, slab, start, end }: StagedRecord): Uint8Array | null {
+    const { index, term } = entry;
+    this.#end = { index, term, time, nextRevision };
+    return kind === RECORD_KINDS.conf ? slab.bytes.subarray(start + RECORD_HEADER_BYTES, end) : null;
+  }
+}

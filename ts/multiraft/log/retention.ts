@@ -1,0 +1,82 @@
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { NodeLimits } from '../options.js';
+
+/** The combined log size of all replicas on a node. The log limits apply to this total. */
+export class LogUsage {
+  groupCount = 0;
+  bytes = 0;
+  entries = 0;
+  /** Kept per node, because one flush of the store covers all groups. */
+  lastFlushRequestAt = Number.NEGATIVE_INFINITY;
+}
+
+/** The inputs of the log retention policy for one replica. */
+export interface RetentionInput {
+  readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
+  readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
+  readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
+  /** The last applied index that the store has flushed to disk. */
+  readonly flushed: number;
+  /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
+  readonly retainAfterIndex: number;
+  /** The factor by which the log may exceed its limits for those followers. */
+  readonly logLimitFactor: number;
+  /** True if compaction was requested explicitly. */
+  readonly requested: boolean;
+}
+
+/**
+ * Returns the index up to which the log can be discarded.
+ *
+ * SAFETY: compaction is irreversible.
+ * Claim:   a replica can always rebuild its state from its own disk, and every follower can still catch up.
+ * Why:     the result never exceeds the store's flushed index (safety rule 5), and later entries are replayed from the
+ *          log. Entries that a member still needs are discarded only on request or if the log exceeds its limit. That
+ *          member then receives a snapshot at or after the compacted index. The entries after a snapshot in transfer
+ *          are kept until its follower has caught up, as long as the log stays within `logLimitFactor` times the limit.
+ *          Beyond that, the follower starts over with a newer snapshot.
+ * Assumes: the Raft core's compactable index is correct. The storage engine also refuses to pass the flushed index.
+ * Tested:  test/multiraft/retention.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/disk-usage.test.ts
+ */
+export function compactionIndex({
+  raft,
+  total,
+  limits,
+  flushed,
+  retainAfterIndex,
+  logLimitFactor,
+  requested,
+}: RetentionInput): number {
+  const { compactionLimit, lastIndex, logBytes } = raft;
+  const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
+  const entries = lastIndex - raft.firstIndex + 1;
+  let target = compactionLimit;
+  if (requested || exceedsLogLimits(total.bytes, total.entries, limits)) {
+    // Keep at most half of the limit, so that the next compaction is not due immediately.
+    const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
+    const byEntries =
+      maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
+    target = Math.max(target, raft.suffixStart(groupShare(bytes, logBytes, total.bytes, total.groupCount)), byEntries);
+  }
+  const exceedsExtendedLimit =
+    exceeds(total.bytes, logLimitFactor * maxLogBytes) || exceeds(total.entries, logLimitFactor * maxLogEntries);
+  if (!exceedsExtendedLimit) target = Math.min(target, retainAfterIndex);
+  return Math.min(target, flushed);
+}
+
+/**
+ * Returns one group's share of the node's retention budget. Half of the budget is divided in proportion to log size, so
+ * that busy groups keep their recent entries. The other half is divided equally, so that a quiet group does not need a
+ * snapshot for a few entries.
+ */
+function groupShare(budget: number, groupSize: number, totalSize: number, groupCount: number): number {
+  return Math.floor((budget * (groupSize / Math.max(1, totalSize) + 1 / groupCount)) / 2);
+}
+
+export function exceedsLogLimits(logBytes: number, entries: number, limits: RetentionInput['limits']): boolean {
+  return exceeds(logBytes, limits.maxLogBytes) || exceeds(entries, limits.maxLogEntries);
+}
+
+function exceeds(value: number, limit: number): boolean {
+  return limit >= 0 && value > limit;
+}

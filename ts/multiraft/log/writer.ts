@@ -1,0 +1,56 @@
+import { EraftError } from '../../base/errors.js';
+import type { Ready } from '../../raft/ready.js';
+import { type LogStore, RECORD_KINDS } from '../../storage/index.js';
+import type { ConfEntries } from '../membership/conf-entries.js';
+import type { SplitTracker } from '../shards/splits.js';
+import type { LogTail } from './log-tail.js';
+import { contiguous } from './staging.js';
+
+const NO_HARD_STATE = new Float64Array(4);
+
+/**
+ * Submits the hard state and entries of a `Ready` to the WAL, and updates the objects that track the end of the log.
+ */
+export class LogWriter {
+  /** The WAL sequence number of the last write. */
+  lastWalSeq = 0;
+  readonly #group: number;
+  readonly #log: LogStore;
+  readonly #logTail: LogTail;
+  readonly #confEntries: ConfEntries;
+  readonly #splits: SplitTracker;
+  readonly #hardState = new Float64Array(4);
+
+  constructor(group: number, log: LogStore, logTail: LogTail, confEntries: ConfEntries, splits: SplitTracker) {
+    this.#group = group;
+    this.#log = log;
+    this.#logTail = logTail;
+    this.#confEntries = confEntries;
+    this.#splits = splits;
+  }
+
+  /**
+   * Returns false, without writing anything, if the WAL's submission queue is full.
+   * @throws EraftError if the storage engine has failed.
+   */
+  submit({ persist, hardState, append }: Ready): boolean {
+    if (persist === null) return true;
+    const records = append.map((entry) => this.#logTail.find(entry));
+    if (hardState !== null) this.#hardState.set([this.#group, hardState.term, hardState.vote, hardState.commit]);
+    const range = contiguous(records);
+    try {
+      const hardStates = hardState === null ? NO_HARD_STATE : this.#hardState;
+      this.lastWalSeq = this.#log.submit(range.bytes, range.start, range.end, hardStates, hardState === null ? 0 : 1);
+    } catch (error) {
+      if (EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') return false;
+      throw error;
+    }
+    for (const record of records) {
+      const { index } = record.entry;
+      this.#splits.onLogTruncated(index - 1);
+      this.#confEntries.onAppended(index, this.#logTail.onAppended(record));
+      if (record.kind === RECORD_KINDS.split) this.#splits.onSplitAppended(index);
+    }
+    return true;
+  }
+}

@@ -1,0 +1,432 @@
+import type { Clock, Random } from '../../base/clock.js';
+import { type Build, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
+import type { Labels } from '../../base/labels.js';
+import { LIMITS } from '../../base/limits.js';
+import type { Logger } from '../../base/logger.js';
+import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
+import type { PeerHello } from '../../proto/peer-hello.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { LogDamage, Storage } from '../../storage/index.js';
+import { tryParseHostPort } from '../../transport/address.js';
+import { validateHello } from '../../transport/handshake.js';
+import type { Network } from '../../transport/network.js';
+import type { PeerError, Refusal } from '../../transport/peer-error.js';
+import { PeerTable } from '../peers/peer-table.js';
+import { MembershipChangeLogger } from './change-logger.js';
+import { Incarnations } from './incarnations.js';
+import { Membership, type MembershipState } from './membership.js';
+import { MembershipPersistence } from './persistence.js';
+import { type KnownMembers, RecoveryQuorum } from './recovery-quorum.js';
+import { LogRepair } from './repair.js';
+import { MembershipWarnings } from './warnings.js';
+
+/** Slightly longer than the longest interval at which members redial a disconnected node. */
+const BOOTSTRAP_WAIT_MS = 4_000;
+
+export interface AdmissionOptions {
+  readonly id: ReplicaId;
+  readonly metaGroupId: number;
+  /** The id and peer address of each node of the initial cluster, including this one. */
+  readonly initialCluster: ReadonlyMap<ReplicaId, string>;
+  readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
+  readonly storage: Storage;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly clientAddress: string;
+  readonly labels: Labels;
+  /** Returns whether this node leads the meta group. */
+  readonly isLeader: () => boolean;
+  /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
+  readonly onDataLossSuspected: () => void;
+  /** Called when this node starts or stops participating. */
+  readonly onMembershipStateChange: () => void;
+  /** Returns the current term of the meta group. */
+  readonly term: () => number;
+  /** Returns the feature level that a connecting peer must support. */
+  readonly level: () => FeatureLevel;
+  /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
+  readonly knownMembers: () => KnownMembers;
+  readonly build: Build;
+}
+
+/**
+ * Decides whether this node may participate in the cluster, and which peers it accepts. It compares the hellos of peers
+ * with the identities stored on this disk and with the committed membership.
+ */
+export class Admission {
+  readonly membership: Membership;
+  readonly peerTable: PeerTable;
+  /** The address at which this node serves clients. */
+  clientAddress: string;
+  readonly #options: AdmissionOptions;
+  readonly repair: LogRepair;
+  /** The addresses of connected nodes that joined after the latest configuration known here. */
+  readonly #recentlyJoined = new Map<ReplicaId, string>();
+  readonly #startedAt: number;
+  readonly #incarnations: Incarnations;
+  readonly #persistence: MembershipPersistence;
+  readonly #warnings: MembershipWarnings;
+  #duplicateNodeWarning = '';
+  #replacesFormerMember = false;
+  readonly #changeLog: MembershipChangeLogger;
+
+  constructor(
+    options: AdmissionOptions,
+    recovered: {
+      readonly conf?: Uint8Array | undefined;
+      readonly confIndex: number;
+      readonly damaged?: LogDamage | undefined;
+    },
+  ) {
+    this.#options = options;
+    this.clientAddress = options.clientAddress;
+    this.#startedAt = options.clock.now();
+    this.peerTable = new PeerTable(options.clock);
+    this.#warnings = new MembershipWarnings(options.id, options.logger);
+    const { id, initialCluster, joined, storage, build } = options;
+    this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
+    const { uid, blank: isUninitialized, drawn: clusterIdCandidate } = storage.identity;
+    const joinResult = recovered.conf === undefined ? joined : undefined;
+    this.membership = new Membership({
+      ...{ id, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
+      ...{ initialNodeIds: [...initialCluster.keys()], addresses: initialCluster },
+      joined: joinResult?.conf,
+      index: joinResult?.index ?? recovered.confIndex,
+    });
+    this.membership.clusterId = storage.stateMachine.clusterId(options.metaGroupId);
+    this.#persistence = new MembershipPersistence({ ...options, membership: this.membership });
+    this.#changeLog = new MembershipChangeLogger(this.membership, options.logger);
+    if (recovered.damaged !== undefined)
+      options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
+        event: 'log-damaged',
+        replica: id,
+        where: recovered.damaged.description,
+      });
+    this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(id, this.membership.knownMembers));
+  }
+
+  /** True if this node may vote, acknowledge entries and lead. */
+  get isParticipating(): boolean {
+    return this.isAdmitted && this.#duplicateNodeWarning === '';
+  }
+
+  /**
+   * True if this node's Raft cores tick. Unlike `isParticipating`, it stays true while a duplicate of this node is
+   * running, so that a leader notices the missing responses and steps down.
+   */
+  get isAdmitted(): boolean {
+    const { state: membershipState } = this.membership;
+    // A removed leader keeps running until it has transferred leadership.
+    return (
+      (membershipState === 'member' || (membershipState === 'removed' && this.#options.isLeader())) &&
+      !this.repair.isCollectingTerms
+    );
+  }
+
+  /**
+   * The membership state to report to the operator. A node that was removed while disconnected never receives the entry
+   * that removes it, and learns of it only when its peers refuse it. Those refusals are unauthenticated, so they affect
+   * only this report.
+   */
+  get membershipState(): MembershipState {
+    const { state: membershipState } = this.membership;
+    return membershipState === 'member' && this.#isRejectedByPeers ? 'removed' : membershipState;
+  }
+
+  get #isRejectedByPeers(): boolean {
+    const others = this.membership.ids.filter((peer) => peer !== this.#options.id);
+    return 2 * others.filter((peer) => this.peerTable.isRejectedBy(peer)).length > others.length;
+  }
+
+  /** The most important membership warning for the operator, or an empty string. */
+  get warning(): string {
+    return this.#warnings.mostImportant(this, this.#duplicateNodeWarning, this.#isRejectedByPeers);
+  }
+
+  get mayCampaign(): boolean {
+    return this.isParticipating && (this.repair.phase === 'whole' || this.repair.phase === 'noting');
+  }
+
+  // SAFETY: the cluster id.
+  // Claim:   a cluster keeps one id for its lifetime, and no other cluster has the same id.
+  // Why:     each no-op entry of the meta group carries 16 random bytes from its leader. The state machine stores those
+  //          of the first one in the log, which is the first entry ever committed. All nodes therefore agree, also
+  //          after crashes and snapshots. A cluster restored from a backup takes the bytes of its own first leader.
+  // Assumes: the id is not revealed before that entry is applied, and only committed entries are applied.
+  // Tested:  test/kv/cluster-id.test.ts
+  /** Reads the cluster id from the state machine, unless it is already known. */
+  loadClusterId(): void {
+    const { membership } = this;
+    if (membership.clusterId !== '') return;
+    membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
+    if (membership.clusterId === '') return;
+    this.#options.logger.info('learned the cluster id', { replica: this.#options.id, cluster: membership.clusterId });
+    this.#options.network.announce();
+  }
+
+  /** Called when a configuration of the meta group commits. */
+  onConfCommitted(corrected: readonly ReplicaId[]): void {
+    this.#persistence.saveMembers();
+    this.repair.onConfAdopted(this.membership.index);
+    for (const id of corrected) this.#options.network.disconnect(id);
+    this.syncPeers();
+    const { state: membershipState } = this.membership;
+    if (membershipState === 'removed') {
+      this.#warnings.onRemoved();
+      this.#options.onMembershipStateChange();
+    } else if (membershipState === 'stranger')
+      this.#onIdentityMismatch('the committed membership records a different directory id for this node');
+  }
+
+  /** Connects the network to the current members only, and disconnects peers that are too old for the feature level. */
+  syncPeers(): void {
+    const { membership } = this;
+    const membersChanged = this.#changeLog.logChanges();
+    for (const id of this.peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
+    const peers = new Map(membership.ids.map((id) => [id, membership.addressesOf(id)]));
+    peers.delete(membership.id);
+    for (const [id, address] of this.#recentlyJoined) {
+      if (id > membership.highestNodeId) peers.set(id, [address]);
+      else this.#recentlyJoined.delete(id);
+    }
+    this.#options.network.setPeers(peers);
+    if (membersChanged) this.#options.network.announce();
+  }
+
+  /**
+   * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with local knowledge.
+   */
+  confForSnapshot(conf: Uint8Array): Uint8Array {
+    return conf.length === 0 ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
+  }
+
+  /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
+  onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
+    this.membership.adoptSnapshotConf(decodeGroupConf(bytes), index);
+    this.repair.onConfAdopted(index);
+    this.syncPeers();
+    if (this.membership.onSaved(bytes)) this.#options.network.announce();
+  }
+
+  /** Called when the WAL is durable up to `walSeq`. */
+  onDurable(walSeq: number): void {
+    if (!this.#persistence.onDurable(walSeq)) return;
+    this.#options.network.announce();
+    this.tryAdmit();
+  }
+
+  /**
+   * Starts admission. A node that has just joined first persists the membership it received, and participates after
+   * that.
+   */
+  start(): void {
+    if (this.membership.durableUidOf(this.membership.id) === null && !this.membership.isInitialCluster)
+      this.#persistence.saveMembers();
+    this.syncPeers();
+    this.tryAdmit();
+  }
+
+  // SAFETY: the first node of a cluster that grew from a standalone store is restarted with its old options on a wiped
+  // disk.
+  // Claim:   it does not bootstrap a new cluster in place of its former one, provided that a member of that cluster is
+  //          running.
+  // Why:     the members keep dialling it, and their hellos name the directory id that they expect. The node waits
+  //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
+  // Assumes: a member can reach it in that time. Otherwise it looks like a new store, and only `mustExist` protects it
+  //          (docs/operations.md).
+  // Tested:  test/kv/membership-races.test.ts
+  /**
+   * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
+   */
+  get #mayReplaceFormerMember(): boolean {
+    const { id, initialCluster } = this.#options;
+    const { state: membershipState, isInitialCluster } = this.membership;
+    return (
+      membershipState === 'blank' && isInitialCluster && initialCluster.size === 1 && initialCluster.get(id) !== ''
+    );
+  }
+
+  #checkForFormerCluster({ node, knownUid }: PeerHello): void {
+    if (knownUid === null || knownUid === this.membership.uid) return;
+    this.#replacesFormerMember = true;
+    this.membership.markIdentityMismatch();
+    this.#onIdentityMismatch(`node ${node} belongs to a cluster that records a different data directory for this node`);
+  }
+
+  /**
+   * Makes this node a member, if enough peers have recorded its directory id.
+   * @throws EraftError if that cannot be persisted. In a cluster of several nodes, a full disk is retried instead.
+   */
+  tryAdmit(): void {
+    const isStillWaiting =
+      this.#mayReplaceFormerMember && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
+    if (isStillWaiting || this.#replacesFormerMember) return;
+    if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
+      return;
+    this.membership.admit();
+    this.#options.logger.info('this node was admitted to the cluster', { replica: this.#options.id });
+    this.#options.network.announce();
+    this.#options.onMembershipStateChange();
+  }
+
+  /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
+  retryAdmission(): void {
+    if (this.#persistence.isRetryPending || this.#mayReplaceFormerMember) this.tryAdmit();
+  }
+
+  /**
+   * Advances log repair by one phase, if possible. Returns whether it did.
+   * @param isPersisted - True if all state of the Raft core is durable.
+   */
+  advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
+    const { repair } = this;
+    const { storage, logger, id, metaGroupId, network } = this.#options;
+    if (repair.phase === 'noting' && isPersisted && !this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId)))
+      return false;
+    if (!repair.advance(raft, isPersisted)) return false;
+    if (repair.phase === 'whole') {
+      this.#incarnations.markAllRecovered();
+      storage.setRepaired(metaGroupId);
+      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', replica: id });
+      network.announce();
+    } else logger.info('log repair is in progress', { replica: id, phase: repair.phase });
+    return true;
+  }
+
+  hello(to: ReplicaId): PeerHello {
+    const { id, storage, labels, initialCluster } = this.#options;
+    return {
+      ...toBuildInfo(this.#options.build),
+      ...this.#options.knownMembers(),
+      bootstrapId: storage.identity.founders,
+      cluster: this.membership.clusterId,
+      node: id,
+      uid: this.membership.uid,
+      to,
+      clientAddress: this.clientAddress,
+      labels,
+      peerAddress: initialCluster.get(id) ?? '',
+      isUninitialized: this.membership.state !== 'member',
+      knownUid: this.membership.durableUidOf(to),
+      knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
+      confirmedIncarnation: this.#incarnations.confirmFor(to),
+      frameBytesMax: LIMITS.peerFrameBytesMax,
+      term: this.#options.term(),
+      isLogDamaged: this.repair.phase !== 'whole',
+      incarnation: this.#incarnations.current,
+    };
+  }
+
+  validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
+    const { id, storage } = this.#options;
+    const { uid, clusterId, highestNodeId } = this.membership;
+    // Do this regardless of which id the peer dialled: a node that had joined loses its id along with its disk.
+    if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.founders)
+      this.#checkForFormerCluster(peerHello);
+    const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
+    const { founders: initialCluster } = storage.identity;
+    const level = this.#options.level();
+    return validateHello(
+      { bootstrapId: initialCluster, clusterId, nodeId: id, uid, highestNodeId, level, memberUid },
+      peerHello,
+      dialled,
+    );
+  }
+
+  onHello(hello: PeerHello): void {
+    const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
+    const peerHello = { ...hello, peerAddress };
+    const { clientAddress, uid, levelMax, labels, isLogDamaged } = peerHello;
+    if (this.membership.uidOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
+    const { error: peerError } = this.peerTable.infoOf(peerHello.node);
+    this.peerTable.peers.set(peerHello.node, {
+      clientAddress,
+      peerAddress,
+      uid,
+      levelMax,
+      labels,
+      isRepairing: isLogDamaged,
+      error: peerError,
+    });
+    if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
+    this.repair.onHello(peerHello);
+    const rollbackReason = this.#incarnations.onHello(peerHello);
+    if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
+    else if (this.#incarnations.needsNewHello(peerHello.node)) this.#options.network.announce();
+    this.tryAdmit();
+  }
+
+  /**
+   * Starts log repair and notifies the peers at once, so that leaders stop counting this node's earlier
+   * acknowledgements.
+   */
+  #suspectDataLoss(reason: string): void {
+    if (!this.repair.suspectDataLoss(reason)) return;
+    const { storage, logger, network, onMembershipStateChange, onDataLossSuspected, id } = this.#options;
+    storage.incarnations.setRollbackSuspected(reason);
+    onDataLossSuspected();
+    logger.error(
+      'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
+      {
+        event: 'data-loss-suspected',
+        replica: id,
+        reason,
+      },
+    );
+    network.announce();
+    onMembershipStateChange();
+  }
+
+  onPeerError(id: ReplicaId, peerError: PeerError | null): void {
+    const wasRejected = this.#isRejectedByPeers;
+    this.peerTable.peers.set(id, { ...this.peerTable.infoOf(id), error: peerError });
+    if (this.#isRejectedByPeers && !wasRejected)
+      this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
+    this.#updateDuplicateNodeState();
+    if (peerError === null) return;
+    const { source, code, subjectNode, reason } = peerError;
+    const logFields = { replica: this.#options.id, peer: id, code, reason };
+    if (source === 'network') {
+      this.#options.logger.info('a peer is unreachable', logFields);
+      return;
+    }
+    this.#options.logger.error(source === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
+    if (code !== 'ERAFT_REPLICA_UNKNOWN' || subjectNode !== this.#options.id || this.membership.state !== 'blank')
+      return;
+    this.membership.markIdentityMismatch();
+    this.#onIdentityMismatch(reason);
+  }
+
+  onListenStatus(problem: string): void {
+    this.#warnings.onListenStatus(problem);
+  }
+
+  // SAFETY: a data directory was copied, and the copy runs alongside the original.
+  // Claim:   of two processes with one directory id, at most one keeps voting and acknowledging. Otherwise they could
+  //          cast their one vote twice.
+  // Why:     a process stops participating for as long as a peer reports that the other process is connected there.
+  // Assumes: the reporting peer has completed the handshake, or else any process at its address could disable this
+  //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
+  //          never be run (docs/operations.md).
+  // Tested:  test/kv/duplicate-node.test.ts
+  #updateDuplicateNodeState(): void {
+    const { duplicateNodeWarning } = this.peerTable;
+    if (duplicateNodeWarning === this.#duplicateNodeWarning) return;
+    this.#duplicateNodeWarning = duplicateNodeWarning;
+    this.#options.onMembershipStateChange();
+  }
+
+  #onIdentityMismatch(reason: string): void {
+    this.#warnings.onIdentityMismatch(reason, this.membership.uid);
+    this.#options.onMembershipStateChange();
+  }
+}
+
+/** Returns 16 random hexadecimal digits. */
+export function randomId(random: Random): string {
+  const half = (): string => (1 + Math.floor(random() * 0xffff_ffff)).toString(16).padStart(8, '0');
+  return half() + half();
+}

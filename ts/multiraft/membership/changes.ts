@@ -1,0 +1,367 @@
+import { EraftError } from '../../base/errors.js';
+import { checkBuildSupportsLevel } from '../../base/feature-level.js';
+import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
+import type { MembershipChange } from '../../proto/members.js';
+import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
+import { pickSplitLimits, type SplitLimits } from '../../proto/splitting.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import { replicaOnNode } from '../shards/shard-members.js';
+
+/** A membership change of a shard: move its replicas to exactly these nodes, or drop one replica. */
+export type PlacementChange =
+  | { readonly type: 'place'; readonly nodes: readonly number[] }
+  | { readonly type: 'drop'; readonly replica: ReplicaId };
+
+/** A join request. `hostsShards` returns whether a node has any shard replica. */
+type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hostsShards: (node: number) => boolean };
+
+type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange;
+
+/** The leader's view of the members. */
+export interface MemberView {
+  /** Always true for the leader itself. */
+  isConnected(id: ReplicaId): boolean;
+  /** Returns whether the member has all or nearly all of the leader's log. */
+  isCaughtUp(id: ReplicaId): boolean;
+}
+
+/**
+ * Returns the next configuration on the way to `change`. Returns `conf` itself if it already satisfies the change, and
+ * null if the change has to wait.
+ *
+ * @throws EraftError `ERAFT_BAD_REQUEST` if the change is invalid, `ERAFT_VERSION` if the joining node's version is
+ *   incompatible, or `ERAFT_UNAVAILABLE` if the change is not possible now.
+ */
+export function applyChange(conf: GroupConf, change: RequestedChange, view: MemberView): GroupConf | null {
+  switch (change.type) {
+    case 'join':
+      return applyJoin(conf, change, view);
+    case 'remove':
+      return applyRemove(conf, change.id, view);
+    case 'replace':
+      return applyReplace(conf, change.id, change.by, view);
+    case 'voters':
+      return conf.voters === change.count ? conf : { ...conf, voters: change.count };
+    case 'limits':
+      return applySplitLimits(conf, change);
+    case 'place':
+      return applyPlacement(conf, change.nodes, view);
+    case 'drop':
+      return applyDrop(conf, change.replica);
+  }
+}
+
+/** Receives the resulting configuration, or the error that prevented the change. */
+type ChangeCallback = (outcome: EraftError | GroupConf) => void;
+
+const PENDING_CHANGES_MAX = 64;
+
+interface PendingChange {
+  readonly change: RequestedChange;
+  readonly isWanted: () => boolean;
+  readonly done: ChangeCallback;
+  /** If true, the change is only validated. */
+  readonly isDryRun: boolean;
+  readonly isReady?: () => boolean;
+}
+
+/** The leader's queue of membership changes, which run one at a time. Also promotes learners that have caught up. */
+export class MembershipChanges {
+  #queue: PendingChange[] = [];
+  #promotionCheckDue = false;
+  /**
+   * The last configuration found to have no learners. Cached because the check runs often, and for very many groups.
+   */
+  #confWithoutLearners: GroupConf | null = null;
+
+  /**
+   * Queues a change. Calls `done` when a committed, non-joint configuration satisfies it, or when it fails.
+   *
+   * @param isWanted - Returns false if the requester has gone. The change is then dropped, unless it has started.
+   * @param isReady - Called just before the change would start. Returning false postpones it.
+   */
+  request(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback, isReady = (): boolean => true): void {
+    this.#add({ change, isWanted, done, isReady, isDryRun: false });
+  }
+
+  /**
+   * Validates a change without making it. Calls `done` with the error, or with the current configuration once a quorum
+   * has been seen to be available. `done` must not call `request` synchronously.
+   */
+  dryRun(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
+    this.#add({ change, isWanted, done, isDryRun: true });
+  }
+
+  #add(pending: PendingChange): void {
+    const { done } = pending;
+    if (this.#queue.length < PENDING_CHANGES_MAX) this.#queue.push(pending);
+    else
+      done(
+        new EraftError('ERAFT_OVERLOADED', `too many pending membership changes (the limit is ${PENDING_CHANGES_MAX})`),
+      );
+  }
+
+  get isEmpty(): boolean {
+    return this.#queue.length === 0;
+  }
+
+  /** Schedules a check for learners that have caught up. */
+  tick(): void {
+    this.#promotionCheckDue = true;
+  }
+
+  /**
+   * Returns the next configuration to propose, or null if there is none. `conf` must be committed, with no change in
+   * progress.
+   *
+   * @param mayBegin - Returns false if a configuration has to wait. Later changes in the queue may then go first.
+   */
+  next(conf: GroupConf, view: MemberView, mayBegin: (wanted: GroupConf) => boolean): GroupConf | null {
+    if (this.#queue.length === 0 && !this.#promotionCheckDue) return null;
+    this.#promotionCheckDue = false;
+    let next: GroupConf | null = null;
+    this.#queue = this.#queue.filter((pending) => {
+      if (next !== null) return true;
+      if (!pending.isWanted()) return false;
+      const result = tryChange(conf, pending, view, mayBegin);
+      if (result !== null && result !== conf && mayBegin(result) && pending.isReady?.() !== false) next = result;
+      return result !== conf;
+    });
+    if (next !== null) return next;
+    if (conf === this.#confWithoutLearners) return null;
+    const afterPromotion = promoteLearners(conf, view);
+    if (afterPromotion !== conf) return afterPromotion;
+    if (membersWithRole(conf, ROLE.learner).length === 0) this.#confWithoutLearners = conf;
+    return null;
+  }
+
+  /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
+  completeCommitted(conf: GroupConf, view: MemberView): void {
+    const isJoint = [...conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
+    if (isJoint) return;
+    this.#queue = this.#queue.filter(({ change, done }) => {
+      if (!isSatisfied(conf, change, view)) return true;
+      done(conf);
+      return false;
+    });
+  }
+
+  /** Fails all pending changes. Called when this replica loses leadership. */
+  failAll(error: () => EraftError): void {
+    for (const { done } of this.#queue.splice(0)) done(error());
+  }
+}
+
+function isSatisfied(conf: GroupConf, change: RequestedChange, view: MemberView): boolean {
+  try {
+    return applyChange(conf, change, view) === conf;
+  } catch (error) {
+    if (!EraftError.is(error)) throw error;
+    return false; // `next` reports this error when it tries the change
+  }
+}
+
+/** Like `applyChange`, but calls `done` and returns `conf` itself if the request has finished, successfully or not. */
+function tryChange(
+  conf: GroupConf,
+  { change, done, isDryRun }: PendingChange,
+  view: MemberView,
+  mayBegin: (wanted: GroupConf) => boolean,
+): GroupConf | null {
+  try {
+    const wanted = applyChange(conf, change, view);
+    if (isDryRun && wanted !== null && wanted !== conf && !mayBegin(wanted)) return null;
+    const result = isDryRun ? conf : wanted;
+    if (result === conf) done(conf);
+    return result;
+  } catch (error) {
+    if (!EraftError.is(error)) throw error;
+    done(error);
+    return conf;
+  }
+}
+
+/** Promotes caught-up learners if the group has too few voters. The resulting number of voters is always odd. */
+export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
+  const voters = membersWithRole(conf, ROLE.voter).length;
+  const ready = membersWithRole(conf, ROLE.learner).filter((id) => view.isCaughtUp(id));
+  const maxVoters = Math.min(conf.voters, voters + ready.length);
+  const targetVoters = maxVoters % 2 === 1 ? maxVoters : maxVoters - 1;
+  if (targetVoters <= voters) return conf;
+  return withRoles(conf, new Map(ready.slice(0, targetVoters - voters).map((id) => [id, ROLE.voter])));
+}
+
+/**
+ * Adds the new replicas as learners. Once all have caught up, a single change promotes them and removes the other
+ * members.
+ */
+function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberView): GroupConf | null {
+  const replicaByNode = new Map(nodes.map((node) => [node, replicaOnNode(conf, node)]));
+  const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
+  if (missing.length > 0) {
+    const count = ordinalOf(conf.nextId);
+    const learners = missing.map(
+      (node) => [makeReplicaId(node, count), { uid: null, role: ROLE.learner, address: '' }] as const,
+    );
+    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, count + 1) };
+  }
+  const replicas = [...replicaByNode.values()];
+  if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
+    return conf;
+  const ready = replicas.every((id) => conf.members.get(id)?.role === ROLE.voter || view.isCaughtUp(id));
+  // Existing voters may be down, perhaps permanently. The new configuration needs a connected quorum to commit
+  // anything.
+  const connectedCount = replicas.filter((id) => view.isConnected(id)).length;
+  if (!ready || 2 * connectedCount <= replicas.length) return null;
+  const members = replicas.map((id) => [id, { uid: null, role: ROLE.voter, address: '' }] as const);
+  return { ...conf, members: new Map(members), voters: replicas.length };
+}
+
+function applySplitLimits(conf: GroupConf, chosen: Partial<SplitLimits>): GroupConf {
+  const { size, load } = conf.splitLimits ?? {};
+  const splitLimits = { ...conf.splitLimits, ...pickSplitLimits(chosen) };
+  return splitLimits.size === size && splitLimits.load === load ? conf : { ...conf, splitLimits };
+}
+
+function applyDrop(conf: GroupConf, replica: ReplicaId): GroupConf {
+  if (!conf.members.has(replica)) return conf;
+  const members = new Map(conf.members);
+  members.delete(replica);
+  if (membersWithRole({ ...conf, members }, ROLE.voter).length > 0) return { ...conf, members };
+  throw new EraftError('ERAFT_BAD_REQUEST', `cannot drop the replica on node ${nodeOf(replica)}: it is the only voter`);
+}
+
+function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): GroupConf {
+  const { uid, address, isRetry = false } = joiningNode;
+  const members = [...conf.members];
+  if (members.some(([id, member]) => member.uid === uid && id === (joiningNode.id ?? id))) return conf;
+  if (isRetry) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
+  const problem = checkBuildSupportsLevel(conf.level, joiningNode);
+  if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
+  const neverSeen = members.find(([, member]) => member.uid === null);
+  if (neverSeen !== undefined) {
+    const reason = `node ${neverSeen[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverSeen[0]})`;
+    throw new EraftError('ERAFT_UNAVAILABLE', `no node can join yet: ${reason}`);
+  }
+  // A disconnected learner at the same address has lost its disk, or the disk is not mounted, so the joining node
+  // replaces it. A learner that has shards is kept, because it may return with their only copies.
+  const isSuperseded = (id: ReplicaId, member: Member): boolean =>
+    member.address === address && member.role === ROLE.learner && !view.isConnected(id) && !joiningNode.hostsShards(id);
+  const kept = members.filter(([id, member]) => !isSuperseded(id, member));
+  if (kept.length >= MEMBERS_MAX)
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      `the cluster already has the maximum of ${kept.length} members; remove one first`,
+    );
+  const id = Math.max(conf.nextId, ...members.map(([member]) => member + 1));
+  if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
+  const member: Member = { uid, role: ROLE.learner, address };
+  return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
+}
+
+/**
+ * Returns the error for a joining node whose certificate does not name the next node id. If its id is too high, the
+ * error is retryable, because the nodes with lower ids may be starting too.
+ */
+function wrongJoinIdError({ members }: GroupConf, requestedId: ReplicaId, next: ReplicaId): EraftError {
+  const reason =
+    requestedId > next
+      ? `node ${next} must join first`
+      : members.has(requestedId)
+        ? 'that node is a member with a different data directory'
+        : 'that node was removed';
+  const message = `the certificate is for node ${requestedId}, but ${reason}. To join as the next node, run: eraft cert node ${next} HOST`;
+  return new EraftError(requestedId > next ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS', message);
+}
+
+/** @throws EraftError `ERAFT_BAD_REQUEST` if `id` never was a member. */
+function isAlreadyRemoved(conf: GroupConf, id: ReplicaId): boolean {
+  if (conf.members.has(id)) return false;
+  if (isRemoved(conf, id)) return true;
+  throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} has never been a member of this cluster; nothing was changed`);
+}
+
+function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupConf | null {
+  if (isAlreadyRemoved(conf, id)) return conf;
+  const members = new Map(conf.members);
+  members.delete(id);
+  if (membersWithRole({ ...conf, members }, ROLE.voter).length > 0)
+    return promoteLearners(withChangedMembers(conf, members), view);
+  if (members.size === 0) {
+    throw new EraftError('ERAFT_BAD_REQUEST', `cannot remove node ${id}: it is the only member`);
+  }
+  // The node is the only voter, and the others are learners. The first one that has caught up replaces it.
+  const replacement = [...members].find(([other]) => view.isCaughtUp(other));
+  return replacement === undefined
+    ? null
+    : withChangedMembers(conf, members.set(replacement[0], { ...replacement[1], role: ROLE.voter }));
+}
+
+function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, view: MemberView): GroupConf | null {
+  if (id === replacementId) throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} cannot replace itself`);
+  const joiningNode = conf.members.get(replacementId);
+  if (joiningNode === undefined) {
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      `node ${replacementId} is not a member of this cluster; start it with --join first`,
+    );
+  }
+  if (isAlreadyRemoved(conf, id)) return conf;
+  const old = conf.members.get(id);
+  const problem = view.isConnected(id)
+    ? checkReplaceArguments(id, old?.role, replacementId, joiningNode.role, view)
+    : '';
+  if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
+  if (old?.role !== ROLE.voter || joiningNode.role === ROLE.voter) return applyRemove(conf, id, view);
+  if (!view.isCaughtUp(replacementId)) return null;
+  const members = new Map(conf.members).set(replacementId, { ...joiningNode, role: ROLE.voter });
+  members.delete(id);
+  return withChangedMembers(conf, members);
+}
+
+/**
+ * Detects likely mistakes, such as swapped arguments, in a request to replace the running node `id`. Returns the
+ * explanation, or an empty string if the request is plausible.
+ */
+function checkReplaceArguments(
+  id: ReplicaId,
+  role = 0,
+  replacementId: ReplicaId,
+  newRole: number,
+  view: MemberView,
+): string {
+  const advice = `Name the node to remove first: eraft node replace ${replacementId} ${id}`;
+  if (role === ROLE.learner) return `${id} has joined but is not a voter yet. ${advice}`;
+  if (newRole === ROLE.learner) return ''; // a disconnected learner may have only just joined
+  if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
+  return `${replacementId} is already a voter. To remove node ${id}, run: eraft node remove ${id}`;
+}
+
+/**
+ * Returns `conf` with the given members, and marks it as changed by setting `nextId`. After the first change, an
+ * uninitialized node can only join under a new id, so every remaining member must have run at least once.
+ */
+function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
+  const neverSeen = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);
+  const [first] = neverSeen.filter((id) => members.has(id));
+  if (first !== undefined) {
+    const others = `nodes ${neverSeen.join(' and ')} have never run, so none of them can be removed first`;
+    const isDeadlocked = neverSeen.some((id) => !members.has(id));
+    const reason = isDeadlocked
+      ? `${others}: start all but one of them, at least briefly, and then remove them`
+      : `node ${first} has never run: start it, or remove it first`;
+    throw new EraftError('ERAFT_UNAVAILABLE', reason);
+  }
+  return { ...conf, members, nextId: Math.max(conf.nextId, ...[...conf.members.keys()].map((id) => id + 1)) };
+}
+
+function withRoles(conf: GroupConf, roles: ReadonlyMap<ReplicaId, number>): GroupConf {
+  const members = [...conf.members].map(
+    ([id, member]) => [id, { ...member, role: roles.get(id) ?? member.role }] as const,
+  );
+  return { ...conf, members: new Map(members) };
+}
+
+function membersWithRole({ members }: GroupConf, role: number): ReplicaId[] {
+  return [...members].filter(([, member]) => member.role === role).map(([id]) => id);
+}

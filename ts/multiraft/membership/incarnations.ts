@@ -1,0 +1,135 @@
+import { KNOWN_INCARNATIONS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { IncarnationStore } from '../../storage/index.js';
+
+/** The current incarnation that a storage reports if it does not record incarnations. */
+const NO_INCARNATION = '0'.repeat(16);
+/** The number of recovered incarnations that are remembered. The oldest are dropped first. */
+const RECOVERED_MAX = 1024;
+
+interface PeerIncarnations {
+  readonly uid: Uid;
+  /** Oldest first. */
+  readonly incarnations: readonly string[];
+}
+
+/** The state that is stored as JSON in the data directory. */
+interface SavedState {
+  readonly peers: readonly (readonly [ReplicaId, PeerIncarnations])[];
+  readonly recovered: readonly string[];
+}
+
+const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
+
+// SAFETY: a data directory is replaced by an older copy of itself (rollback detection).
+//
+// Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that saw
+//          a later incarnation.
+// Why:     each start of a data directory picks a random incarnation id, and stores it durably before sending anything.
+//          Every node records the incarnations of each peer, and repeats them in its hellos to that peer; the latest
+//          one counts. A directory that was merely restarted knows all of its incarnations. A copy does not know those
+//          that started after it was made, and that may have voted or acknowledged. A node that receives an unknown
+//          incarnation therefore starts log repair for a loss of unknown extent (ts/multiraft/membership/repair.ts).
+//
+// A peer records a newer incarnation only after the node has confirmed that it knows the previous one, or has been
+// repaired. The copy is therefore detected however often it restarts. After the repair, the node also accepts all the
+// earlier incarnations as its own. Otherwise a rolled-back peer could report one of them as the latest, and two nodes
+// under repair would wait for each other.
+//
+// Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
+//          uid.
+// Tested:  test/multiraft/incarnations.test.ts, test/embed/data-dir.test.ts, and the simulator's rollback faults
+//
+// A rollback is not detected in the following cases, so copies must never be used (docs/operations.md):
+// - All peers that saw a later incarnation are down, or there are none.
+// - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
+// - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
+export class Incarnations {
+  /** The incarnation id of this process: 16 hexadecimal digits. */
+  readonly current: string;
+  readonly #store: Pick<IncarnationStore, 'has' | 'setMembershipRecord'>;
+  readonly #peers: Map<ReplicaId, PeerIncarnations>;
+  readonly #reportedByPeer = new Map<ReplicaId, readonly string[]>();
+  readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
+  /** Incarnations that this directory did not run, but whose acknowledged state log repair has restored. */
+  readonly #recovered: Set<string>;
+
+  /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
+  constructor(store: Omit<IncarnationStore, 'setRollbackSuspected'>, fallbackId: string) {
+    this.#store = store;
+    this.current = store.current === NO_INCARNATION ? fallbackId : store.current;
+    const savedBytes = store.membershipRecord();
+    const saved =
+      savedBytes.length === 0 ? EMPTY_STATE : (JSON.parse(new TextDecoder().decode(savedBytes)) as SavedState);
+    this.#peers = new Map(saved.peers);
+    this.#recovered = new Set(saved.recovered);
+  }
+
+  /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `uid`. */
+  incarnationsOf(id: ReplicaId, uid: Uid | null): readonly string[] {
+    const peer = this.#peers.get(id);
+    return peer !== undefined && peer.uid === uid ? peer.incarnations : [];
+  }
+
+  /**
+   * Returns the latest incarnation of this node that peer `id` has reported, if this directory knows it. Otherwise
+   * null.
+   */
+  confirmFor(id: ReplicaId): string | null {
+    const reported = this.#reportedByPeer.get(id)?.at(-1);
+    const incarnation = reported !== undefined && this.#isOwn(reported) ? reported : null;
+    this.#confirmedToPeer.set(id, incarnation);
+    return incarnation;
+  }
+
+  /**
+   * Returns whether peer `id` still needs confirmation of the incarnation that it reported. Hellos that cross in flight
+   * lack it, and without it the peer would never record the current incarnation.
+   */
+  needsNewHello(id: ReplicaId): boolean {
+    const reported = this.#reportedByPeer.get(id)?.at(-1);
+    return (
+      reported !== undefined &&
+      reported !== this.current &&
+      reported !== this.#confirmedToPeer.get(id) &&
+      this.#isOwn(reported)
+    );
+  }
+
+  /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
+  onHello({ node, uid, incarnation: peerIncarnation, knownIncarnations, confirmedIncarnation }: PeerHello): string {
+    const peer = this.#peers.get(node);
+    const previous = peer?.uid === uid ? peer.incarnations : [];
+    const last = previous.at(-1);
+    if (last === undefined || (last === confirmedIncarnation && last !== peerIncarnation)) {
+      this.#peers.set(node, { uid, incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX) });
+      this.#save();
+    }
+    const incarnation = knownIncarnations.at(-1);
+    if (incarnation === undefined) return '';
+    this.#reportedByPeer.set(node, knownIncarnations);
+    if (this.#isOwn(incarnation)) return '';
+    return `node ${node} saw an incarnation of this node (${incarnation}) that the data directory does not know, so the directory is an older copy`;
+  }
+
+  /**
+   * Accepts all incarnations reported so far as this directory's own, once log repair is complete. Call it before
+   * clearing the repair mark. Otherwise a peer could report the same incarnation after a restart, and trigger another
+   * repair.
+   */
+  markAllRecovered(): void {
+    const unknown = [...this.#reportedByPeer.values()].flat().filter((reported) => !this.#isOwn(reported));
+    if (unknown.length === 0) return;
+    for (const reported of unknown) this.#recovered.add(reported);
+    this.#save();
+  }
+
+  #save(): void {
+    const state: SavedState = { peers: [...this.#peers], recovered: [...this.#recovered].slice(-RECOVERED_MAX) };
+    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(state)));
+  }
+
+  #isOwn(incarnation: string): boolean {
+    return incarnation === this.current || this.#recovered.has(incarnation) || this.#store.has(incarnation);
+  }
+}

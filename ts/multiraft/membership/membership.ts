@@ -1,0 +1,345 @@
+import type { Build } from '../../base/feature-level.js';
+import {
+  decodeGroupConf,
+  encodeGroupConf,
+  type GroupConf,
+  initialConf,
+  type Member,
+  ROLE,
+} from '../../proto/group-conf.js';
+import type { PeerHello, Uid } from '../../proto/peer-hello.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import { nextFeatureLevel } from './feature-level.js';
+import type { KnownMembers } from './recovery-quorum.js';
+
+/** A node's relationship to its cluster. */
+export type MembershipState =
+  | 'member' // votes and acknowledges entries
+  | 'blank' // has never voted or acknowledged; checks its identity with its peers first
+  | 'stranger' // the cluster records a different directory id for this node id
+  | 'removed'; // was removed from the cluster
+
+export interface MembershipInit {
+  readonly id: ReplicaId;
+  readonly uid: Uid;
+  /** The peer addresses from this node's options. */
+  readonly addresses: ReadonlyMap<ReplicaId, string>;
+  readonly isUninitialized: boolean;
+  /** The initial cluster from this node's options. A saved configuration overrides it. */
+  readonly initialNodeIds: readonly ReplicaId[];
+  /** The encoded configuration on disk, or undefined if none has been saved. */
+  readonly savedConf: Uint8Array | undefined;
+  /** The configuration received on joining a running cluster. It replaces the initial cluster until one is saved. */
+  readonly joined?: GroupConf | undefined;
+  /** The log index of `savedConf` or `joined`, or zero if there is neither. */
+  readonly index: number;
+  /** 32 random hexadecimal digits, which become the cluster id if this node is the first leader. */
+  readonly clusterIdCandidate: string;
+  readonly build: Build;
+}
+
+// SAFETY: a node's disk is wiped, and the node restarts with its old id.
+//
+// Claim:   a node that may have forgotten a vote or an acknowledgement neither votes nor acknowledges.
+// Why:     a data directory gets a random id (uid) when it is created, and is durably marked as initialized before its
+//          first vote or acknowledgement. Until then, its Raft cores neither receive nor send messages. An
+//          uninitialized node becomes a member once `requiredConfirmations` = n - quorum + 1 = ceil(n / 2) peers have
+//          confirmed that they durably record its uid for its node id. Each peer records one uid per node id: the first
+//          that it saw, or the one in a committed configuration.
+//
+// Suppose that a node with uid A was admitted, is wiped, and returns with uid B. A was recorded by ceil(n / 2) of the n
+// - 1 peers, and B needs as many. Since 2 · ceil(n / 2) > n - 1, the two sets overlap, and a peer in the overlap
+// refuses B. So B is never admitted. The overlap has at least 2 · ceil(n / 2) - (n - 1) peers, so for odd n above 3 the
+// argument survives one more wiped disk.
+//
+// Configuration entries spread uids to nodes that never saw A. A leader includes a uid only if that node has reported
+// itself as initialized, and thus passed the check above, so no configuration names B. A committed uid overrides a
+// locally recorded one, which may belong to a directory that was never admitted.
+//
+// A snapshot carries all uids that its creator recorded. The receiver takes a uid from it only for nodes that it has
+// none for (`adoptSnapshotConf`), as if it had seen them itself. A peer that records A keeps A, so B gains nothing.
+//
+// After the first membership change (`nextId` is not zero), each member is named with its uid in a committed
+// configuration, and ids are never reused. A wiped node is then refused, and must join under a new id.
+//
+// Confirmation by an established leader alone is deliberately not accepted. Such a leader implies that n - quorum + 1
+// peers are up and can confirm anyway, and it would require copying the leader's log before the first vote.
+//
+// Assumes: a peer confirms only uids that are durable (`durableUidOf`). A uid that contradicts the recorded one is
+//          refused in the handshake (ts/transport/handshake.ts), so no message of that node reaches a Raft core.
+// Tested:  test/multiraft/membership.test.ts, test/kv/wiped-disk.test.ts
+export class Membership {
+  readonly id: ReplicaId;
+  readonly uid: Uid;
+  readonly build: Build;
+  readonly #addresses: ReadonlyMap<ReplicaId, string>;
+  /** The payload of this node's no-op entries. That of the first entry in the log becomes the cluster id. */
+  readonly noopPayload: Uint8Array;
+  /** The cluster id, or an empty string until the entry that defines it is applied here. */
+  clusterId = '';
+  /** The log index of the last adopted configuration. */
+  index: number;
+  // The committed configuration, with missing uids filled in from the hellos that this node has received.
+  #conf: GroupConf;
+  readonly #durableUids: Map<ReplicaId, Uid | null>;
+  // Peers that have reported themselves as initialized since this process started.
+  readonly #initializedPeers = new Map<ReplicaId, PeerHello>();
+  // Nodes whose uid is in a configuration committed since this node last became leader.
+  readonly #publishedUids = new Set<ReplicaId>();
+  readonly #confirmations = new Set<ReplicaId>();
+  /** Peers under log repair, with the incarnation that reported it. They may have lost configuration entries. */
+  readonly #repairingPeers = new Map<ReplicaId, string>();
+  #mustRepublishConf = false;
+  #state: MembershipState;
+
+  constructor(init: MembershipInit) {
+    this.id = init.id;
+    this.uid = init.uid;
+    this.build = init.build;
+    this.#addresses = init.addresses;
+    this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
+    this.index = init.index;
+    const begun = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
+    this.#conf = init.savedConf === undefined ? begun : decodeGroupConf(init.savedConf);
+    this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
+    this.#state = init.isUninitialized ? 'blank' : 'member';
+    this.#updateOwnState();
+  }
+
+  get state(): MembershipState {
+    return this.#state;
+  }
+
+  /** The highest id that any member is known to have had. */
+  get highestNodeId(): ReplicaId {
+    return Math.max(this.#conf.nextId - 1, ...this.#conf.members.keys());
+  }
+
+  /** The latest committed configuration. */
+  get conf(): GroupConf {
+    return this.#conf;
+  }
+
+  /** The ids of all members, in ascending order. */
+  get ids(): readonly ReplicaId[] {
+    return [...this.#conf.members.keys()].sort((a, b) => a - b);
+  }
+
+  /** The voters and learners, formatted for logs. Empty during a joint configuration. */
+  get description(): string {
+    if ([...this.#conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0)) return '';
+    const inRole = (role: number): string =>
+      this.ids.filter((id) => this.#conf.members.get(id)?.role === role).join(', ');
+    const [voters, learners] = [inRole(ROLE.voter), inRole(ROLE.learner)];
+    return `voters ${voters}${learners === '' ? '' : `; learners ${learners}`}`;
+  }
+
+  /** True until the first membership change. */
+  get isInitialCluster(): boolean {
+    return this.#conf.nextId === 0;
+  }
+
+  get knownMembers(): KnownMembers {
+    return { members: this.ids, nextId: this.#conf.nextId };
+  }
+
+  /** The number of peers that must have recorded this node's uid before it may participate. */
+  get requiredConfirmations(): number {
+    const n = this.#conf.members.size;
+    return n === 1 || !this.isInitialCluster ? 0 : n - (Math.floor(n / 2) + 1) + 1;
+  }
+
+  get confirmationCount(): number {
+    return this.#confirmations.size;
+  }
+
+  /** Returns a member's uid, null if that is not known yet, or undefined if `id` is not a member. */
+  uidOf(id: ReplicaId): Uid | null | undefined {
+    const member = this.#conf.members.get(id);
+    return id === this.id && member !== undefined ? this.uid : member?.uid;
+  }
+
+  /** Returns a node's most likely peer address, or an empty string if none is known. */
+  addressOf(id: ReplicaId): string {
+    return this.addressesOf(id)[0] ?? '';
+  }
+
+  /**
+   * Returns a node's peer addresses, the most likely first. The options take precedence until the first membership
+   * change. After that the committed address does, and the options are a fallback in case all nodes have moved at once.
+   */
+  addressesOf(id: ReplicaId): readonly string[] {
+    const committedAddress = this.#conf.members.get(id)?.address ?? '';
+    const configuredAddress = this.#addresses.get(id) ?? '';
+    const known = this.isInitialCluster
+      ? [configuredAddress || committedAddress]
+      : [committedAddress, configuredAddress];
+    return [...new Set(known.filter((address) => address !== ''))];
+  }
+
+  /** Returns the uid that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
+  durableUidOf(id: ReplicaId): Uid | null {
+    return this.#durableUids.get(id) ?? null;
+  }
+
+  /** Processes an accepted hello. Returns true if the configuration has changed and must be saved. */
+  onHello(hello: PeerHello): boolean {
+    const { node, uid } = hello;
+    const member = this.#conf.members.get(node);
+    if (member === undefined) return false;
+    if (hello.knownUid === this.uid) this.#confirmations.add(node);
+    if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
+    if (!hello.isLogDamaged) this.#repairingPeers.delete(node);
+    else if (this.#repairingPeers.get(node) !== hello.incarnation) {
+      this.#repairingPeers.set(node, hello.incarnation);
+      this.#mustRepublishConf = true;
+    }
+    if (member.uid !== null) return false;
+    this.#setMember(node, { ...member, uid });
+    return true;
+  }
+
+  /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
+  get mayBeAdmitted(): boolean {
+    const awaitsAdmission = this.#state === 'blank' || (this.#state === 'stranger' && !this.#isReplaced);
+    const isKnown = this.isInitialCluster
+      ? this.#confirmations.size >= this.requiredConfirmations
+      : this.durableUidOf(this.id) === this.uid;
+    return awaitsAdmission && isKnown;
+  }
+
+  admit(): void {
+    this.#state = 'member';
+  }
+
+  /**
+   * Called when a peer records a different uid for this node. Enough confirmations from other peers can still admit it.
+   */
+  markIdentityMismatch(): void {
+    if (this.#state === 'blank') this.#state = 'stranger';
+  }
+
+  /** Returns the bytes to persist. Call `onSaved` with the same bytes once they are durable. */
+  encode(): Uint8Array {
+    return encodeGroupConf(this.#conf);
+  }
+
+  /** Called when `bytes` are durable. Returns true if a durable uid has changed, so that hellos must be sent again. */
+  onSaved(bytes: Uint8Array): boolean {
+    let changed = false;
+    for (const [id, uid] of uidsOf(decodeGroupConf(bytes))) {
+      if (this.#durableUids.get(id) !== uid) changed = true;
+      this.#durableUids.set(id, uid);
+    }
+    return changed;
+  }
+
+  /** Makes the new leader publish all uids again, because earlier leaders may not have reached every node. */
+  onBecomeLeader(): void {
+    this.#publishedUids.clear();
+    this.#mustRepublishConf = this.#repairingPeers.size > 0;
+  }
+
+  onConfProposed(): void {
+    this.#mustRepublishConf = false;
+  }
+
+  /**
+   * Returns a configuration with the uids and addresses that this leader has verified, and the highest feature level
+   * that all members support. Returns null if there is nothing new to publish.
+   *
+   * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
+   */
+  pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
+    const supportedLevel = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
+    const level = nextFeatureLevel(this.#conf, this.build.levels, supportedLevel);
+    let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
+    for (const [id, { address }] of this.#conf.members) {
+      hasUpdate ||=
+        this.#currentAddress(id) !== address ||
+        (this.isInitialCluster && !this.#publishedUids.has(id) && this.#currentUid(id) !== null);
+    }
+    if (!hasUpdate) return null; // the common case
+    const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
+      id,
+      { ...member, uid: this.isInitialCluster ? this.#currentUid(id) : member.uid, address: this.#currentAddress(id) },
+    ]);
+    return { ...this.#conf, members: new Map(members), level };
+  }
+
+  #currentAddress(id: ReplicaId): string {
+    return (
+      this.#initializedPeers.get(id)?.peerAddress ||
+      (id === this.id ? this.#addresses.get(id) : '') ||
+      this.addressOf(id)
+    );
+  }
+
+  #currentUid(id: ReplicaId): Member['uid'] {
+    return id === this.id ? this.uid : (this.#initializedPeers.get(id)?.uid ?? null);
+  }
+
+  /**
+   * Adopts the committed configuration at `index`. Ignores older ones, which a newly joined node sees while catching
+   * up.
+   *
+   * @returns The peers whose recorded uid has changed. The caller must disconnect them.
+   */
+  adopt(conf: GroupConf, index: number): ReplicaId[] {
+    if (index <= this.index) return [];
+    this.index = index;
+    const corrected: ReplicaId[] = [];
+    const members = [...conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
+      const previousUid = this.#conf.members.get(id)?.uid ?? null;
+      if (member.uid === null) return [id, { ...member, uid: previousUid }];
+      if (previousUid !== null && previousUid !== member.uid) corrected.push(id);
+      this.#publishedUids.add(id);
+      return [id, member];
+    });
+    this.#conf = { ...conf, members: new Map(members) };
+    this.#updateOwnState();
+    return corrected.filter((id) => id !== this.id);
+  }
+
+  /** Adopts the configuration of a snapshot. In the initial cluster, uids that are already recorded here are kept. */
+  adoptSnapshotConf(conf: GroupConf, index: number): void {
+    this.index = index;
+    this.#conf = this.#mergeSnapshotConf(conf);
+    this.#updateOwnState();
+  }
+
+  /** Returns what `encode` would return after `adoptSnapshotConf`. */
+  encodeWithSnapshotConf(conf: GroupConf): Uint8Array {
+    return encodeGroupConf(this.#mergeSnapshotConf(conf));
+  }
+
+  #mergeSnapshotConf(conf: GroupConf): GroupConf {
+    if (conf.nextId !== 0) return conf;
+    const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
+      const uid = member.uid ?? conf.members.get(id)?.uid ?? null;
+      return [id, { ...member, uid }];
+    });
+    const { voters, level, splitLimits } = conf;
+    return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
+  }
+
+  #setMember(id: ReplicaId, member: Member): void {
+    this.#conf = { ...this.#conf, members: new Map(this.#conf.members).set(id, member) };
+  }
+
+  #updateOwnState(): void {
+    const { members, nextId } = this.#conf;
+    if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
+    else if (this.#isReplaced) this.#state = 'stranger';
+  }
+
+  /** True if the configuration has a different uid for this node, or does not list it. */
+  get #isReplaced(): boolean {
+    const own = this.#conf.members.get(this.id);
+    return own === undefined || (own.uid !== null && own.uid !== this.uid);
+  }
+}
+
+function uidsOf({ members }: GroupConf): (readonly [ReplicaId, Uid | null])[] {
+  return [...members].map(([id, { uid }]) => [id, uid]);
+}

@@ -1,0 +1,136 @@
+import type { PeerHello } from '../../proto/peer-hello.js';
+import type { Message } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { LogDamage } from '../../storage/index.js';
+import type { RecoveryQuorum } from './recovery-quorum.js';
+
+/**
+ * - `intact`: no loss is known.
+ * - `collectingTerms`: the node does not know the last term in which it voted or acknowledged, and ignores all Raft
+ *   messages.
+ * - `catchingUp`: the node follows the leader and acknowledges entries, but neither votes nor campaigns.
+ * - `persisting`: the log is complete again, and the node is making that fact durable.
+ */
+export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
+
+// SAFETY: a replica has lost entries that it acknowledged, or a vote that it granted.
+//
+// Claim:   the replica does nothing that an undamaged replica could not do.
+// Why:     let T be the last term in which it acknowledged an entry or voted.
+//
+// - Term: it first collects the terms of n - floor(n / 2) peers (`RecoveryQuorum`), and enters the highest. Any
+//   acknowledgement in T that was relied on was part of a quorum with floor(n / 2) peers, which were in T or later.
+//   Among the n - 1 peers the two sets overlap, so the replica enters T or later, and rejects leaders of older terms.
+//   If the extent of the loss is unknown, it collects from all peers, because a candidate that has not won yet may hold
+//   its vote and count it later.
+// - Votes: it grants none until it has caught up. In the term in which that happens, it votes only for the leader,
+//   which has already won.
+// - Entries: it acknowledges only what is on its disk now. The leader resets this replica's progress when it learns of
+//   the damage, before it sends anything, so earlier acknowledgements no longer count. Every entry committed with their
+//   help is thus at or below the commit index that the leader sends afterwards, once that index refers to an entry of
+//   the leader's term (Raft paper, §5.4.2).
+// - Members: if its store was ahead of its log, the replica may have lost configuration entries that are not sent
+//   again. A leader that learns of the damage therefore proposes the configuration again (`Membership.pendingUpdate`).
+//   Repair does not end until the replica has adopted a configuration later than its own commit index.
+//
+// Repair ends when all of this is durable. The commit index on the replica's own disk proves nothing, because entries
+// that it acknowledged beyond that index may have been committed and then lost.
+//
+// Assumes: hellos are newer than this process's start, because connections do not outlive a process. Peers that are
+//          under repair themselves are not counted. The damage mark stays on disk until the new term and vote are
+//          durable. A standalone store has no peers to repair from, and refuses to open instead.
+// Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
+export class LogRepair {
+  readonly #recoveryQuorum: RecoveryQuorum;
+  #damage: LogDamage | undefined;
+  #phase: RepairPhase;
+  #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader
+  #startCommit = 0; // The commit index when catch-up began. All later entries are received without a gap.
+  #hasFreshConf = false;
+
+  constructor(damage: LogDamage | undefined, recoveryQuorum: RecoveryQuorum) {
+    this.#recoveryQuorum = recoveryQuorum;
+    this.#damage = damage;
+    this.#phase = damage === undefined ? 'whole' : 'asking';
+  }
+
+  /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
+  suspectDataLoss(description: string): boolean {
+    if (this.#phase !== 'whole' && this.#damage?.known === false) return false;
+    this.#damage = { description, maybeIndex: 0, maybeTerm: 0, maybeVote: 0, known: false, storeAhead: false };
+    this.#phase = 'asking';
+    return true;
+  }
+
+  get phase(): RepairPhase {
+    return this.#phase;
+  }
+
+  get isCollectingTerms(): boolean {
+    return this.#phase === 'asking';
+  }
+
+  /** A warning for the operator, or an empty string if the log is intact. */
+  get problem(): string {
+    if (this.#phase === 'whole') return '';
+    const activity = this.isCollectingTerms
+      ? this.#recoveryQuorum.describe(this.#damage?.known === false)
+      : 'it is catching up from the leader';
+    return `this node may have lost acknowledged writes (${this.#damage?.description}) and does not vote; ${activity}`;
+  }
+
+  /** Records the term and the members that a peer reports. */
+  onHello(hello: PeerHello): void {
+    this.#recoveryQuorum.onHello(hello);
+  }
+
+  /** Called when the configuration at `index` was adopted, from the log or from a snapshot. */
+  onConfAdopted(index: number): void {
+    if (this.#phase === 'filling' && index > this.#startCommit) this.#hasFreshConf = true;
+  }
+
+  /** Records the commit index in a leader's message. */
+  onMessage(message: Message): void {
+    if (message.type !== 'append' && message.type !== 'heartbeat' && message.type !== 'snapshot') return;
+    const { term, commit } = message;
+    if (this.#phase !== 'filling' || term < this.#leaderCommit.term) return;
+    this.#leaderCommit = {
+      term,
+      commit: term > this.#leaderCommit.term ? commit : Math.max(commit, this.#leaderCommit.commit),
+    };
+  }
+
+  /**
+   * Moves to the next phase if possible, and returns whether it did.
+   * @param isPersisted - True if all state of the Raft core is durable.
+   */
+  advance(raft: RaftNode, isPersisted: boolean): boolean {
+    switch (this.#phase) {
+      case 'whole':
+        return false;
+      case 'asking':
+        if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded))
+          return false;
+        raft.setVotingEnabled(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
+        this.#startCommit = raft.commit;
+        this.#hasFreshConf = false;
+        this.#phase = 'filling';
+        return true;
+      case 'filling':
+        if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
+        raft.setVotingEnabled(true);
+        this.#phase = 'noting';
+        return true;
+      case 'noting':
+        if (!isPersisted) return false;
+        this.#phase = 'whole';
+        return true;
+    }
+  }
+
+  #hasCaughtUp(raft: RaftNode): boolean {
+    const { term, commit } = this.#leaderCommit;
+    if (raft.leader === 0 || term !== raft.term || Math.min(raft.durableIndex, raft.commit) < commit) return false;
+    return raft.termAt(commit) === term;
+  }
+}

@@ -1,0 +1,88 @@
+import type { Logger } from '../../base/logger.js';
+import { confStateOf } from '../../proto/group-conf.js';
+import type { Uid } from '../../proto/peer-hello.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { PeerTable } from '../peers/peer-table.js';
+import type { Membership } from './membership.js';
+import type { LogRepair } from './repair.js';
+
+/** The state from which the warnings are derived. */
+interface ClusterView {
+  readonly membership: Membership;
+  readonly peerTable: PeerTable;
+  readonly repair: LogRepair;
+}
+
+/**
+ * Warnings for the operator about a node's membership. They are logged once, and shown in the status while they apply.
+ */
+export class MembershipWarnings {
+  readonly #id: ReplicaId;
+  readonly #logger: Logger;
+  #exclusionWarning = '';
+  #listenWarning = '';
+
+  constructor(id: ReplicaId, logger: Logger) {
+    this.#id = id;
+    this.#logger = logger;
+  }
+
+  /**
+   * Returns the most important warning, or an empty string if there is none.
+   * @param duplicateNodeWarning - Non-empty if another process runs with a copy of this data directory.
+   */
+  mostImportant(view: ClusterView, duplicateNodeWarning: string, isRejectedByPeers: boolean): string {
+    const localWarning = this.#exclusionWarning || this.#listenWarning || duplicateNodeWarning;
+    return (
+      localWarning ||
+      this.#repairWarning(view) ||
+      (isRejectedByPeers ? this.rejectedByPeersWarning : '') ||
+      wipedQuorumWarning(view)
+    );
+  }
+
+  #repairWarning({ membership, repair: { problem } }: ClusterView): string {
+    const { voters, learners } = confStateOf(membership.conf);
+    if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#id)) return problem;
+    const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
+    return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
+  }
+
+  /** The warning for a node that was removed while it was disconnected, and learns so only from its peers' refusals. */
+  get rejectedByPeersWarning(): string {
+    return (
+      `peers report that node ${this.#id} is not a member of their cluster. If it was removed ` +
+      '(check with eraft node list), stop it and delete its data directory'
+    );
+  }
+
+  onRemoved(): void {
+    this.#exclusionWarning =
+      `node ${this.#id} was removed from the cluster and no longer participates: stop it and delete its data directory. ` +
+      'To add this machine again, start it with an empty data directory and --join';
+    this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
+  }
+
+  onIdentityMismatch(reason: string, uid: Uid): void {
+    this.#exclusionWarning =
+      `node ${this.#id} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
+      'restore the original directory, or join as a new node (--join)';
+    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_REPLICA_UNKNOWN', uid });
+  }
+
+  /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
+  onListenStatus(problem: string): void {
+    this.#listenWarning = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
+    if (problem === '') this.#logger.info('now listening for peers', { replica: this.#id });
+    else this.#logger.warn(problem, { replica: this.#id });
+  }
+}
+
+/** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
+function wipedQuorumWarning({ membership, peerTable }: ClusterView): string {
+  const { voters } = confStateOf(membership.conf);
+  const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
+  if (wiped.length * 2 < voters.length) return '';
+  const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;
+  return `${reason}. Restore the lost data directories, or stop those nodes and recover from this one (eraft recover)`;
+}

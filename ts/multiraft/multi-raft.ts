@@ -1,0 +1,408 @@
+// The multi-Raft layer runs all replicas of a node. It connects their Raft cores to the WAL, the state machine, the
+// network and timers. It does not interpret commands or know about clients and sessions (ts/kv), and it leaves all
+// protocol decisions to the Raft core (ts/raft).
+//
+// Input: frames from peers, storage progress, and proposals and reads from the service above (`MultiRaftService`).
+// Output: records to the WAL, frames to peers, committed entries to the state machine, and callbacks to the service.
+// May import: ts/placement, ts/raft, ts/base, ts/proto, ts/storage, ts/transport.
+//
+// - ts/multiraft/multi-raft.ts: the node's event loop, with turns, ticks and failure handling
+// - ts/multiraft/scheduler.ts: all replicas of the node, and which of them run in a turn
+// - ts/multiraft/replica.ts and ts/multiraft/replica.ts: one replica, and the handling of its `Ready`
+// - ts/multiraft/log: building, writing, applying and compacting log entries
+// - ts/multiraft/peers: incoming and outgoing messages, and the state of peers
+// - ts/multiraft/membership: node admission, membership changes and log repair
+// - ts/multiraft/snapshot: creating, sending, receiving and installing snapshots
+// - ts/multiraft/shards: replica lifecycle, splits, quiescence and shard descriptors
+//
+// Start reading at `MultiRaft.#turn`, which shows the order of all steps.
+import { EraftError } from '../base/errors.js';
+import type { Labels } from '../base/labels.js';
+import type { ShardMapCache } from '../placement/shard-map-cache.js';
+import type { ControlMessage } from '../proto/control-messages.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { StorageProgress } from '../storage/index.js';
+import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
+import { emptyRecovery } from './empty-recovery.js';
+import { BufferPool } from './log/staging.js';
+import { Admission } from './membership/admission.js';
+import type { MembershipChanges } from './membership/changes.js';
+import type { Membership, MembershipState } from './membership/membership.js';
+import { TICKS_PER_HEARTBEAT } from './options.js';
+import { PeerEvents } from './peers/events.js';
+import { Outbox } from './peers/outbox.js';
+import type { PeerInfo, PeerTable } from './peers/peer-table.js';
+import { type EntryCounts, type NodeContext, Replica } from './replica.js';
+import { RequestTags } from './request-tags.js';
+import { Scheduler } from './scheduler.js';
+import { createSharedResources } from './shared-resources.js';
+import type { SnapshotManager } from './snapshot/manager.js';
+import { StorageResponses } from './storage-responses.js';
+import { Ticker } from './ticker.js';
+
+export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
+export type { PeerInfo } from './peers/peer-table.js';
+
+export class MultiRaft<Waiter> {
+  readonly tags = new RequestTags();
+  readonly storageResponses: StorageResponses;
+  readonly bufferPool = new BufferPool();
+  failure: EraftError | null = null;
+  readonly #options: MultiRaftOptions;
+  readonly #admission: Admission;
+  readonly #outbox: Outbox;
+  readonly #ticker: Ticker;
+  readonly #context: NodeContext<Waiter>;
+  /** This node's replica of the meta group, of which every node is a member. */
+  readonly #metaReplica: Replica<Waiter>;
+  readonly #scheduler: Scheduler<Waiter>;
+  #service: MultiRaftService<Waiter> | null = null;
+  #progress: StorageProgress;
+  #turnRequested = false;
+  #needsNetworkFlush = false;
+  #stopped = false;
+
+  constructor(options: MultiRaftOptions) {
+    const { storage, times, id, metaGroupId, clock } = options;
+    this.#options = options;
+    const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
+    this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
+      if (afterPause)
+        options.logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', {
+          replica: id,
+        });
+      this.#tick(now, afterPause);
+    });
+    this.#outbox = new Outbox(options.network, storage.log, this.tags);
+    this.#progress = storage.poll();
+    this.storageResponses = new StorageResponses(storage, this.tags);
+    const recovery =
+      storage.recoveredGroups().find((candidate) => candidate.group === metaGroupId) ?? emptyRecovery(metaGroupId);
+    this.#admission = new Admission(
+      {
+        ...options,
+        onMembershipStateChange: () => this.#onMembershipStateChange(),
+        onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
+        term: () => this.group.raft.term,
+        // Only a leader sends its log to peers, so only a leader enforces a level that is not committed yet.
+        level: () => (this.group.raft.role === 'leader' ? this.group.level : this.membership.conf.level),
+        knownMembers: () => this.group.knownMembers,
+        isLeader: () => this.group.raft.role === 'leader',
+      },
+      recovery,
+    );
+    this.#context = {
+      ...options,
+      ...createSharedResources(options),
+      tags: this.tags,
+      outbox: this.#outbox,
+      bufferPool: this.bufferPool,
+      levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
+      schedule: (replica) => this.#scheduler.schedule(replica),
+      enqueue: (replica) => this.#scheduler.enqueue(replica),
+      scheduleQuietly: (replica) => this.#scheduler.scheduleQuietly(replica),
+      requestNetworkFlush: () => this.requestNetworkFlush(),
+      fail: (error) => this.fail(error),
+    };
+    this.#metaReplica = new Replica(this.#context, {
+      id: metaGroupId,
+      recovery,
+      membership: this.membership,
+      onConfCommitted: (corrected) => this.#admission.onConfCommitted(corrected),
+      confForSnapshot: (conf) => this.#admission.confForSnapshot(conf),
+      onSnapshotConfSaved: (index, conf) => this.#admission.onSnapshotConfSaved(index, conf),
+    });
+    this.#scheduler = new Scheduler({
+      ...this.#context,
+      metaReplica: this.#metaReplica,
+      nodes: () => this.membership.ids,
+      isParticipating: () => this.#admission.isParticipating,
+      requestTurn: () => this.requestTurn(),
+      isRepairing: () => this.#admission.repair.phase !== 'whole',
+    });
+    this.group.raft.setVotingEnabled(this.#admission.mayCampaign);
+    this.#scheduler.open();
+  }
+
+  /**
+   * Connects to the peers and starts ticking.
+   * @throws EraftError if the network cannot be started.
+   */
+  async start(service: MultiRaftService<Waiter>): Promise<void> {
+    this.#service = service;
+    this.#scheduler.attachService(service);
+    this.#admission.start();
+    const { network } = this.#options;
+    const [metaReplica, scheduler, admission] = [this.#metaReplica, this.#scheduler, this.#admission];
+    await network.start(new PeerEvents(this, { ...this.#context, metaReplica, scheduler, admission, service }));
+    this.#ticker.start();
+    scheduler.schedule(metaReplica);
+    if (this.membership.ids.length > 1) return;
+    for (const replica of scheduler.all) {
+      replica.raft.campaign(); // a single node need not wait for an election timeout
+      scheduler.schedule(replica);
+    }
+  }
+
+  /** The local replica of the meta group. That group's members are the nodes of the cluster. */
+  get group(): Replica<Waiter> {
+    return this.#metaReplica;
+  }
+
+  /** Returns the local replica of `group`, or undefined if this node has none. */
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#scheduler.find(group);
+  }
+
+  /** Returns the snapshot manager of the local replica of `group`, or undefined if this node has none. */
+  snapshotsOf(group: number): SnapshotManager | undefined {
+    return this.#scheduler.find(group)?.snapshots;
+  }
+
+  /** All replicas on this node. */
+  get groups(): readonly Replica<Waiter>[] {
+    return [...this.#scheduler.all];
+  }
+
+  get shardMap(): ShardMapCache {
+    return this.#scheduler.shardMap;
+  }
+
+  /** The number of quiescent replicas. */
+  get quiescentCount(): number {
+    return this.#scheduler.quiescence.quiescentCount;
+  }
+
+  hasBrokenLink(node: number): boolean {
+    return this.#scheduler.partitionDetector.hasBrokenLink(node);
+  }
+
+  get entryCounts(): EntryCounts {
+    return this.#scheduler.entryCounts;
+  }
+
+  /**
+   * A note for the node's status: the `problem` if there is one, or else the progress of an incoming shard snapshot.
+   */
+  get statusNote(): string {
+    return (
+      this.problem ||
+      ([...this.#scheduler.quiescence.activeReplicas].find(({ statusNote }) => statusNote !== '')?.statusNote ?? '')
+    );
+  }
+
+  get changes(): MembershipChanges {
+    return this.#metaReplica.changes;
+  }
+
+  get snapshots(): SnapshotManager {
+    return this.#metaReplica.snapshots;
+  }
+
+  get membership(): Membership {
+    return this.#admission.membership;
+  }
+
+  /** This node's membership state, according to its own information. */
+  get membershipState(): MembershipState {
+    return this.#admission.membershipState;
+  }
+
+  disconnectedFor(id: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
+    return this.#admission.peerTable.disconnectedFor(id);
+  }
+
+  /** Returns the labels, such as the zone, with which a node was configured. */
+  labelsOf(node: number): Labels {
+    return node === this.#options.id ? this.#options.labels : this.#admission.peerTable.infoOf(node).labels;
+  }
+
+  /** Returns the address at which a node serves clients, or an empty string if none is known. */
+  clientAddressOf(node: number): string {
+    return (node === this.#options.id ? this.#admission : this.#admission.peerTable.infoOf(node)).clientAddress;
+  }
+
+  /** Sets the address at which this node serves clients, and announces it to the peers. */
+  advertiseClientAddress(address: string): void {
+    this.#admission.clientAddress = address;
+    if (!this.#stopped) this.#options.network.announce();
+  }
+
+  get peers(): ReadonlyMap<ReplicaId, PeerInfo> {
+    return this.#admission.peerTable.peers;
+  }
+
+  /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
+  get problem(): string {
+    if (this.failure !== null) return this.failure.message;
+    return this.#admission.warning || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
+  }
+
+  get isRepairingLog(): boolean {
+    return this.#admission.repair.phase !== 'whole';
+  }
+
+  /** True after `stop` or `fail`. */
+  get isStopped(): boolean {
+    return this.#stopped;
+  }
+
+  get electionTimeoutMs(): number {
+    return this.#options.times.electionTimeoutMs;
+  }
+
+  get progress(): StorageProgress {
+    return this.#progress;
+  }
+
+  /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
+  requestTurn(): void {
+    if (this.#turnRequested || this.#stopped) return;
+    this.#turnRequested = true;
+    this.#options.busyPoller?.endWait();
+    this.#options.clock.endOfTurn(() => this.#turn());
+  }
+
+  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
+  sendPlacementCommand(command: ControlMessage): void {
+    this.#scheduler.sendPlacementCommand(command);
+  }
+
+  /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
+  requestNetworkFlush(): void {
+    this.#needsNetworkFlush = true;
+    this.requestTurn();
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    this.#ticker.stop();
+    this.#scheduler.stop();
+    for (const timer of [
+      this.#context.applyTimer,
+      this.#context.commitNoticeTimer,
+      this.#context.deferredFollowerTimer,
+    ])
+      timer.stop();
+  }
+
+  /**
+   * Stops the node permanently after a fatal error: it no longer responds, sends or writes. The process keeps running.
+   */
+  fail(cause: unknown): void {
+    if (this.failure !== null || this.#stopped) return;
+    const rootCause = this.#options.storage.failure() ?? cause;
+    const message = rootCause instanceof Error ? rootCause.message : String(rootCause);
+    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.id} has failed and stopped: ${message}`, {
+      cause: rootCause,
+      outcome: 'unknown',
+    });
+    this.failure = error;
+    this.stop();
+    this.#options.logger.error('the node has failed', { error: rootCause });
+    this.#service?.onFailed(error);
+    void this.#options.network.close();
+  }
+
+  /**
+   * Creates a snapshot of each replica and compacts its log, except for the newest entries.
+   * @returns The meta group's snapshot, with `bytes` set to the total size of all snapshots.
+   * @throws EraftError (as a rejection) if a snapshot cannot be created.
+   */
+  compact(): ReturnType<Replica<Waiter>['compact']> {
+    return this.#scheduler.compact();
+  }
+
+  // ---- One turn
+
+  #turn(): void {
+    this.#turnRequested = false;
+    if (this.#stopped) return;
+    try {
+      this.#pollStorage();
+      const { scheduled } = this.#scheduler;
+      this.#scheduler.resumeDelayedProposals();
+      for (const replica of scheduled) replica.advanceSnapshots();
+      this.#service?.beforeTurn();
+      for (const replica of scheduled) replica.propose();
+      this.#processScheduled();
+      if (!this.#turnRequested)
+        this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'answer' : 'request');
+      this.#scheduler.endTurn();
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** Processes what the storage engine has completed since the last turn. */
+  #pollStorage(): void {
+    const { storage } = this.#options;
+    this.#progress = storage.poll();
+    if (this.#progress.failureCode !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
+    this.#scheduler.onProgress(this.#progress);
+    this.#admission.onDurable(this.#progress.durableSeq);
+    if (this.#progress.responsesBytes > 0) this.storageResponses.drain();
+  }
+
+  /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
+  #processScheduled(): void {
+    const { scheduled } = this.#scheduler;
+    for (;;) {
+      for (const replica of scheduled) replica.processReady();
+      this.#flush();
+      for (const replica of scheduled) replica.apply();
+      this.#admission.loadClusterId();
+      const submittedWork = this.#service?.afterApply() ?? false;
+      if (!this.#hasMoreWork(submittedWork)) break;
+    }
+    const { phase } = this.#admission.repair;
+    const canFinishRepair =
+      this.group.isPersisted && (phase !== 'noting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
+    if (this.#admission.advanceRepair(this.group.raft, canFinishRepair)) this.#scheduler.schedule(this.#metaReplica);
+    for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);
+    if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn(); // a request may be waiting for the new descriptor
+    this.#flush();
+  }
+
+  /** @param submittedWork - True if the service has just submitted something to the storage engine. */
+  #hasMoreWork(submittedWork: boolean): boolean {
+    for (const replica of this.#scheduler.scheduled)
+      if (replica.hasReady || (submittedWork && !replica.isBlocked)) return true;
+    return false;
+  }
+
+  /**
+   * Flushes to the network first and then to the disk. Replication takes longer than the local write, and the woken
+   * writer thread may take this thread's CPU.
+   */
+  #flush(): void {
+    const sentControlMessages = this.#scheduler.controlMessages.flush();
+    if (this.#outbox.flush() || sentControlMessages || this.#needsNetworkFlush) this.#options.network.flush();
+    this.#needsNetworkFlush = false;
+    this.#options.storage.log.startWrite();
+    this.#options.storage.stateMachine.startDeferredApply();
+  }
+
+  #tick(now: number, afterPause: boolean): void {
+    if (this.#stopped) return;
+    this.#options.busyPoller?.endWait(true);
+    try {
+      this.#context.groupCommit.reset();
+      this.#admission.retryAdmission();
+      this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
+      this.#service?.onTick(now);
+    } catch (error) {
+      this.fail(error);
+    }
+    this.requestTurn();
+  }
+
+  #onMembershipStateChange(): void {
+    const { mayCampaign, isParticipating } = this.#admission;
+    for (const replica of this.#scheduler.all) {
+      replica.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
+      if (!isParticipating) this.#service?.onRoleChange(replica);
+      this.#scheduler.schedule(replica);
+    }
+  }
+}

@@ -1,0 +1,100 @@
+import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
+import type { CoalescingTimer } from '../coalescing-timer.js';
+
+/** The delay grows with the number of active groups: the more groups share the load, the rarer each one's appends. */
+const DELAY_PER_GROUP_MS = 5;
+const NO_MESSAGES: readonly Message[] = [];
+
+interface FollowerSlot {
+  /** The term and ReadIndex round of the last message sent to this follower. */
+  term: number;
+  round: number;
+  delayed: Heartbeat | null;
+}
+
+/**
+ * Delays heartbeats that carry only a new commit index, until another message to that follower carries it or a short
+ * timer fires. Under load, each append carries the commit index of the previous one, which halves the number of
+ * messages.
+ *
+ * SAFETY: a delayed heartbeat is equivalent to one that the network delivers late or drops.
+ * Claim:   no heartbeat is delayed by more than `DELAY_PER_GROUP_MS` or one tick, whichever is longer.
+ * Why:     the first heartbeat of a term or of a ReadIndex round is sent at once, as are all other messages. A follower
+ *          needs the commit index only to apply entries, which it defers anyway, and an election timeout is at least
+ *          ten ticks.
+ * Assumes: every append and heartbeat carries the latest commit index, so a message that supersedes the delayed one
+ *          loses no information.
+ * Tested:  test/multiraft/commit-piggyback.test.ts
+ */
+export class CommitPiggyback {
+  readonly #timer: CoalescingTimer;
+  readonly #delayMsMax: number;
+  readonly #schedule: () => void;
+  readonly #followers = new Map<ReplicaId, FollowerSlot>();
+  #due = false;
+
+  /** @param schedule - Called when `takeDue` has messages to return. */
+  constructor(timer: CoalescingTimer, tickMs: number, schedule: () => void) {
+    this.#timer = timer;
+    this.#delayMsMax = Math.max(DELAY_PER_GROUP_MS, tickMs);
+    this.#schedule = schedule;
+  }
+
+  /** Returns the messages to send now, and keeps the heartbeats that can be delayed. */
+  filterOutgoing(messages: readonly Message[]): readonly Message[] {
+    if (!messages.some((message) => message.type === 'heartbeat')) {
+      for (const message of messages) this.#onSent(message);
+      return messages;
+    }
+    return messages.filter((message) => {
+      if (message.type === 'heartbeat' && this.#tryDelay(message)) return false;
+      this.#onSent(message);
+      return true;
+    });
+  }
+
+  /** Ends the delay, so that the kept heartbeats are sent in the next turn. */
+  readonly flushSoon = (): void => {
+    this.#due = true;
+    this.#schedule();
+  };
+
+  /** Removes and returns the heartbeats whose delay has ended. */
+  takeDue(): readonly Message[] {
+    if (!this.#due) return NO_MESSAGES;
+    this.#due = false;
+    const due: Message[] = [];
+    for (const follower of this.#followers.values()) {
+      if (follower.delayed !== null) due.push(follower.delayed);
+      follower.delayed = null;
+    }
+    return due;
+  }
+
+  stop(): void {
+    this.#timer.cancel(this.flushSoon);
+  }
+
+  #tryDelay(message: Heartbeat): boolean {
+    const follower = this.#followers.get(message.to);
+    if (follower === undefined || follower.term !== message.term || follower.round !== message.round) return false;
+    follower.delayed = message;
+    this.#timer.schedule(
+      this.flushSoon,
+      Math.min(DELAY_PER_GROUP_MS * Math.max(1, this.#timer.lastBatchSize), this.#delayMsMax),
+    );
+    return true;
+  }
+
+  #onSent(message: Message): void {
+    if (message.type !== 'append' && message.type !== 'heartbeat') return;
+    const follower = this.#followers.get(message.to);
+    if (follower === undefined)
+      this.#followers.set(message.to, { term: message.term, round: message.round, delayed: null });
+    else {
+      follower.term = message.term;
+      follower.round = message.round;
+      follower.delayed = null;
+    }
+  }
+}

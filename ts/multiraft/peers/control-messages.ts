@@ -1,0 +1,57 @@
+import type { Clock } from '../../base/clock.js';
+import { type ControlMessage, encodeControlMessages } from '../../proto/control-messages.js';
+import type { Network } from '../../transport/network.js';
+
+/** `sendThrottled` sends the same message at most once per interval. */
+const REPEAT_INTERVAL_MS = 100;
+
+/** Queues outgoing control messages, and sends those of a turn in one batch per node. */
+export class ControlMessageSender {
+  readonly #network: Network;
+  readonly #clock: Clock;
+  readonly #queued = new Map<number, ControlMessage[]>();
+  readonly #recentlySent = new Set<string>();
+  #intervalStart = 0;
+
+  constructor(network: Network, clock: Clock) {
+    this.#network = network;
+    this.#clock = clock;
+  }
+
+  send(node: number, message: ControlMessage): void {
+    const messages = this.#queued.get(node);
+    if (messages === undefined) this.#queued.set(node, [message]);
+    else messages.push(message);
+  }
+
+  /** Makes sure that `node` receives a frame in this turn, even an empty one, as a sign of liveness. */
+  sendKeepAlive(node: number): void {
+    if (!this.#queued.has(node)) this.#queued.set(node, []);
+  }
+
+  /** Like `send`, but skips the message if one of the same kind and group was recently sent to that node. */
+  sendThrottled(node: number, message: ControlMessage): void {
+    const now = this.#clock.now();
+    if (now - this.#intervalStart > REPEAT_INTERVAL_MS) {
+      this.#recentlySent.clear();
+      this.#intervalStart = now;
+    }
+    const key = `${node} ${message.type} ${message.group}`;
+    if (this.#recentlySent.has(key)) return;
+    this.#recentlySent.add(key);
+    this.send(node, message);
+  }
+
+  /**
+   * Passes the queued messages to the network, and returns whether there were any. Delivery is not guaranteed: senders
+   * repeat their messages, and `AntiEntropy` repairs missed descriptors.
+   */
+  flush(): boolean {
+    if (this.#queued.size === 0) return false;
+    for (const [node, messages] of this.#queued) {
+      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, []);
+    }
+    this.#queued.clear();
+    return true;
+  }
+}

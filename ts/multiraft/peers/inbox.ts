@@ -1,0 +1,66 @@
+import { EraftError } from '../../base/errors.js';
+import { decodeRaftFrame } from '../../proto/peer-frames.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { Message } from '../../raft/messages.js';
+import type { Replica } from '../replica.js';
+
+export interface InboxOptions<Waiter> {
+  /** The id of this node. */
+  readonly id: number;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
+  /** Called with a message for a replica that is not on this node. */
+  readonly onUnknownReplica: (from: number, group: number, message: Message) => void;
+  /** Returns whether the group accepts messages from this message's sender. */
+  readonly acceptsSender: (replica: Replica<Waiter>, message: Message) => boolean;
+  /** Returns whether this node may vote, acknowledge entries and lead. */
+  readonly isParticipating: () => boolean;
+  /** Called just before a valid message is passed to the Raft core. */
+  readonly onMessage: (replica: Replica<Waiter>, message: Message) => void;
+  readonly fail: (error: unknown) => void;
+}
+
+/**
+ * Decodes and validates Raft messages from peers. A message that no correct replica could send never reaches a Raft
+ * core.
+ */
+export class Inbox<Waiter> {
+  readonly #options: InboxOptions<Waiter>;
+
+  constructor(options: InboxOptions<Waiter>) {
+    this.#options = options;
+  }
+
+  /**
+   * @throws EraftError `ERAFT_BAD_REQUEST` if a message is invalid. That closes the connection, but does not fail the
+   *   node.
+   */
+  onFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
+    const { id, find, onUnknownReplica, acceptsSender, isParticipating, onMessage, fail } = this.#options;
+    for (const incoming of decodeRaftFrame(head, tail.length)) {
+      const { message } = incoming;
+      if (nodeOf(message.from) !== from || nodeOf(message.to) !== id)
+        throw malformed(
+          `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
+        );
+      const replica = find(incoming.group);
+      if (replica?.raft.id !== message.to) {
+        onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
+        continue;
+      }
+      const termError = replica.checkTerm(message.term);
+      if (termError !== null) throw malformed(termError);
+      if (!isParticipating() || !acceptsSender(replica, message)) continue;
+      try {
+        const validated = replica.receive(incoming, tail);
+        if (validated === null) continue;
+        onMessage(replica, validated);
+        if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.raft.step(validated);
+      } catch (error) {
+        if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
+        fail(error);
+        return;
+      }
+    }
+  }
+}

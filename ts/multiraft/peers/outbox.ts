@@ -1,0 +1,210 @@
+import { LIMITS } from '../../base/limits.js';
+import {
+  encodeRaftFrame,
+  type OutgoingMessage,
+  PEER_PREFIX_BYTES,
+  RAFT_MESSAGE_BYTES,
+} from '../../proto/peer-frames.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { Append, Message, ReplicaId } from '../../raft/messages.js';
+import type { LogStore } from '../../storage/index.js';
+import type { Network } from '../../transport/network.js';
+import type { RequestTags } from '../request-tags.js';
+
+const ARENA_BYTES = 1024 * 1024;
+// Records read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would trigger
+// several garbage collections per second, and delay clients. A larger append gets its own buffer.
+const POOLED_BYTES = 256 * 1024;
+const POOLED_MAX = 8;
+const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
+
+/** The replica whose messages the outbox sends. */
+export interface AppendSource {
+  /** The group id. */
+  readonly id: number;
+  /** Returns whether an append that waited for a disk read is still valid in the current term and log epoch. */
+  mayStillSend(append: Append, epoch: number): boolean;
+  /** Returns whether the follower has already acknowledged all entries of the append. */
+  isAcknowledged(append: Append): boolean;
+  readonly epoch: number;
+  /** Called when an append to replica `to` was dropped before it was sent. */
+  onSendFailed(to: ReplicaId): void;
+}
+
+/** An append that waits until an earlier one has been read from disk. */
+interface QueuedAppend {
+  readonly append: Append;
+  readonly epoch: number;
+}
+
+/** The outgoing messages for one node. */
+interface PeerQueue {
+  messages: OutgoingMessage[];
+  tail: Uint8Array[];
+  tailBytes: number;
+  /** The pooled buffers that `tail` refers to. */
+  pooled: Uint8Array[];
+  /** The groups with appends in `messages`, and the recipient of each. */
+  readonly sources: Map<AppendSource, ReplicaId>;
+  /** The groups with a disk read in progress, and the appends that wait for each read. */
+  readonly waiting: Map<AppendSource, QueuedAppend[]>;
+}
+
+/**
+ * Combines the messages of all groups in a turn into one frame per node.
+ *
+ * The records of an append come from the WAL's in-memory tail or, for a lagging follower, from disk. During a disk
+ * read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and the
+ * messages of other groups never wait for the disk.
+ */
+export class Outbox {
+  readonly #network: Network;
+  readonly #log: LogStore;
+  readonly #tags: RequestTags;
+  /** Keyed by node id. */
+  readonly #queues = new Map<number, PeerQueue>();
+  readonly #nodesToFlush = new Set<number>();
+  #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
+  #arenaUsed = 0;
+  readonly #pool: Uint8Array[] = [];
+  #lastRead: { group: number; from: number; to: number; bytes: Uint8Array } | null = null;
+
+  constructor(network: Network, log: LogStore, tags: RequestTags) {
+    this.#network = network;
+    this.#log = log;
+    this.#tags = tags;
+  }
+
+  add(source: AppendSource, messages: readonly Message[]): void {
+    for (const message of messages) {
+      const queue = this.#queueFor(nodeOf(message.to));
+      const hasNoEntries = message.type !== 'append' || message.last === message.index;
+      const waiting = hasNoEntries || queue.waiting.size === 0 ? undefined : queue.waiting.get(source);
+      if (hasNoEntries) this.#enqueue(queue, source.id, message, null);
+      else if (waiting !== undefined) waiting.push({ append: message, epoch: source.epoch });
+      else this.#enqueueAppend(queue, source, message);
+    }
+  }
+
+  /** Passes each peer's frame to the network. Returns whether there was anything to send. */
+  flush(): boolean {
+    this.#lastRead = null;
+    if (this.#nodesToFlush.size === 0) return false;
+    for (const id of this.#nodesToFlush) this.#send(id, this.#queueFor(id));
+    this.#nodesToFlush.clear();
+    return true;
+  }
+
+  #queueFor(node: number): PeerQueue {
+    let queue = this.#queues.get(node);
+    if (queue === undefined) {
+      queue = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), waiting: new Map() };
+      this.#queues.set(node, queue);
+    }
+    return queue;
+  }
+
+  #enqueueAppend(queue: PeerQueue, source: AppendSource, append: Append): void {
+    const bytes = this.#readFromMemory(source.id, append.index + 1, append.last);
+    if (bytes === null) this.#readFromDisk(queue, source, append);
+    else this.#enqueue(queue, source.id, append, bytes, source);
+  }
+
+  /** @param pooled - The pooled buffer that contains `bytes`, if any. */
+  #enqueue(
+    queue: PeerQueue,
+    group: number,
+    message: Message,
+    bytes: Uint8Array | null,
+    source?: AppendSource,
+    pooled: Uint8Array | null = null,
+  ): void {
+    const recordBytes = bytes?.length ?? 0;
+    const headBytes = FRAME_OVERHEAD_BYTES + (queue.messages.length + 1) * RAFT_MESSAGE_BYTES;
+    if (headBytes + queue.tailBytes + recordBytes > LIMITS.peerFrameBytesMax) this.#send(nodeOf(message.to), queue);
+    queue.messages.push({ group, message, recordBytes });
+    if (bytes !== null) queue.tail.push(bytes);
+    if (pooled !== null) queue.pooled.push(pooled);
+    queue.tailBytes += recordBytes;
+    if (source !== undefined) queue.sources.set(source, message.to);
+    this.#nodesToFlush.add(nodeOf(message.to));
+  }
+
+  #send(node: number, queue: PeerQueue): void {
+    if (queue.messages.length === 0) return;
+    const { pooled } = queue;
+    const onWritten = pooled.length === 0 ? undefined : () => this.#returnToPool(pooled);
+    const sent = this.#network.send(node, encodeRaftFrame(queue.messages), queue.tail, onWritten);
+    if (!sent) {
+      onWritten?.();
+      for (const [source, to] of queue.sources) source.onSendFailed(to);
+    }
+    queue.pooled = [];
+    queue.messages = [];
+    queue.tail = [];
+    queue.tailBytes = 0;
+    queue.sources.clear();
+  }
+
+  /**
+   * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
+   * overwritten, so followers that receive the same records share them.
+   */
+  #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
+    const last = this.#lastRead;
+    if (last !== null && last.group === group && last.from === from && last.to === to) return last.bytes;
+    for (;;) {
+      const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
+      if (count === 0) return null;
+      if (count > 0) {
+        const bytes = this.#arena.subarray(this.#arenaUsed, this.#arenaUsed + count);
+        this.#arenaUsed += count;
+        this.#lastRead = { group, from, to, bytes };
+        return bytes;
+      }
+      this.#arena = new Uint8Array(Math.max(ARENA_BYTES, -count));
+      this.#arenaUsed = 0;
+    }
+  }
+
+  #returnToPool(buffers: readonly Uint8Array[]): void {
+    for (const buffer of buffers) if (this.#pool.length < POOLED_MAX) this.#pool.push(buffer);
+  }
+
+  // SAFETY: an append's records are read from disk after the Raft core has created the message.
+  // Claim:   the append carries exactly the entries that its leader had at [index + 1, last] in that term.
+  // Why:     the storage engine returns only whole records with valid checksums, and the follower checks their indexes
+  //          and terms. During the read, the replica may lose leadership, have its log overwritten and be elected
+  //          again. The append is therefore dropped unless role, term and log epoch are unchanged.
+  // Assumes: Raft retransmits dropped appends (`onSendFailed` makes the leader probe).
+  // Tested:  test/multiraft/outbox.test.ts, test/kv/faults.test.ts
+  #readFromDisk(queue: PeerQueue, source: AppendSource, append: Append): void {
+    const laterAppends = queue.waiting.get(source) ?? [];
+    queue.waiting.set(source, laterAppends);
+    const epoch = source.epoch;
+    const tag = this.#tags.register((status, buffer, start, end) => {
+      queue.waiting.delete(source);
+      if (status !== 0 || !source.mayStillSend(append, epoch)) {
+        source.onSendFailed(append.to);
+        return;
+      }
+      if (!source.isAcknowledged(append)) this.#enqueueCopy(queue, source, append, buffer.subarray(start, end));
+      for (const next of laterAppends) {
+        // Skip stale and acknowledged appends. Re-reading duplicates at disk speed could starve the follower of new
+        // entries.
+        if (!source.mayStillSend(next.append, next.epoch) || source.isAcknowledged(next.append)) continue;
+        const waiting = queue.waiting.get(source);
+        if (waiting === undefined) this.#enqueueAppend(queue, source, next.append);
+        else waiting.push(next);
+      }
+    });
+    this.#log.fetch(source.id, append.index + 1, append.last, LIMITS.peerFrameBytesMax, tag);
+  }
+
+  #enqueueCopy(queue: PeerQueue, source: AppendSource, append: Append, borrowed: Uint8Array): void {
+    const buffer = borrowed.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
+    buffer?.set(borrowed);
+    const bytes = buffer === null ? borrowed.slice() : buffer.subarray(0, borrowed.length);
+    this.#enqueue(queue, source.id, append, bytes, source, buffer);
+  }
+}

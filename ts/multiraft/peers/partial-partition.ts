@@ -1,0 +1,138 @@
+import type { Logger } from '../../base/logger.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { Network } from '../../transport/network.js';
+import { isUnhealthy } from '../disk-health.js';
+import type { Replica } from '../replica.js';
+import type { ControlMessageSender } from './control-messages.js';
+import { FlapDetector } from './flap-detector.js';
+
+const REPORT_INTERVAL_MS = 1_000;
+/** Older reports are ignored, because their sender may be paused. */
+const REPORT_TTL_MS = 2.5 * REPORT_INTERVAL_MS;
+/** Allows for nodes noticing a peer's failure or return at different times. */
+const GRACE_MS = 3 * REPORT_INTERVAL_MS;
+/**
+ * How long a link still counts as broken after it recovers, so that a flapping link does not move leaders back and
+ * forth.
+ */
+const HOLD_DOWN_MS = 30_000;
+
+const YIELD_WARNING =
+  'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
+
+export type ConnectivityMessage = ControlMessage & { type: 'misses' | 'unheard' };
+
+export interface PartitionDetectorOptions<Waiter> {
+  /** The id of this node. */
+  readonly id: number;
+  /** This node's replica of the meta group. */
+  readonly metaGroup: Replica<Waiter>;
+  readonly controlMessages: ControlMessageSender;
+  readonly logger: Logger;
+  readonly network: Pick<Network, 'connected' | 'disconnect'>;
+  /** Returns the ids of all nodes in the cluster. */
+  readonly nodes: () => readonly number[];
+  readonly groups: () => Iterable<Replica<Waiter>>;
+}
+
+// SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
+// Claim:   soon, neither of the two leads a group that a third node could lead.
+// Why:     while any node has an unreachable peer, all nodes exchange their counts of unreachable peers. Counts are
+//          compared only between nodes with the same configuration, so a dead node raises all counts equally. A node
+//          with a higher count than another has a broken link, and transfers its leaderships. Leadership cannot cycle,
+//          because each transfer goes to a node with a lower count, and the placement controller does not move it back.
+// Tested:  test/scenarios/shards/partial-partition.test.ts
+/** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
+export class PartitionDetector<Waiter> {
+  readonly flapDetector = new FlapDetector();
+  readonly #options: PartitionDetectorOptions<Waiter>;
+  /** The number of peers that each node, including this one, cannot reach. */
+  readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
+  /** For each node whose count is above the minimum, the time since when it has been. */
+  #worseSince = new Map<number, number>();
+  /** The time at which each node was last found to have a broken link. */
+  readonly #brokenAt = new Map<number, number>();
+  /** The peers that were disconnected at the last check. */
+  #disconnected: readonly number[] = [];
+  /** The log index of the configuration to which the counts refer. */
+  #confIndex = 0;
+  #lastCheckAt = 0;
+
+  constructor(options: PartitionDetectorOptions<Waiter>) {
+    this.#options = options;
+  }
+
+  /**
+   * Returns whether `node` has, or recently had, more unreachable peers than another node. The grace period does not
+   * apply here, because that node may already be transferring its leaderships.
+   */
+  hasBrokenLink(node: number): boolean {
+    return this.#brokenAt.has(node) || this.#worseSince.has(node);
+  }
+
+  onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
+    const { network } = this.#options;
+    if (message.type === 'misses') {
+      if (message.confIndex === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
+    } else if (network.connected(from)) network.disconnect(from);
+  }
+
+  /**
+   * Exchanges and compares the counts, once per interval. Counts are sent only while some node has an unreachable peer.
+   */
+  tick(now: number): void {
+    if (now - this.#lastCheckAt < REPORT_INTERVAL_MS) return;
+    this.#lastCheckAt = now;
+    const { id, metaGroup, controlMessages, nodes, network } = this.#options;
+    const peers = nodes().filter((node) => node !== id);
+    const connected = peers.filter((node) => network.connected(node));
+    this.flapDetector.keepOnly(peers);
+    this.#notifyOneWayLinks(peers.filter((node) => !connected.includes(node)));
+    const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
+    for (const [node, { at }] of this.#unreachableCounts)
+      if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaGroup.confIndex !== this.#confIndex)
+        this.#unreachableCounts.delete(node);
+    this.#confIndex = metaGroup.confIndex;
+    this.#unreachableCounts.set(id, { count, at: now });
+    const wasBroken = this.#brokenAt.has(id);
+    this.#updateBrokenLinks(now);
+    if (!wasBroken && this.#brokenAt.has(id))
+      this.#options.logger.warn(YIELD_WARNING, { event: 'yielding-leadership', replica: id, away: this.#disconnected });
+    if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
+      for (const node of connected)
+        controlMessages.send(node, { type: 'misses', group: metaGroup.id, confIndex: this.#confIndex, count });
+    if (this.#brokenAt.get(id) === now) for (const group of this.#options.groups()) this.#yieldLeadership(group, count);
+  }
+
+  /**
+   * Asks peers that stay disconnected to reconnect. If a firewall blocks only one direction, the peer still receives
+   * from this node, and would otherwise consider the link healthy.
+   */
+  #notifyOneWayLinks(disconnected: readonly number[]): void {
+    const { metaGroup, controlMessages } = this.#options;
+    for (const node of disconnected)
+      if (this.#disconnected.includes(node)) controlMessages.send(node, { type: 'unheard', group: metaGroup.id });
+    this.#disconnected = disconnected;
+  }
+
+  #updateBrokenLinks(now: number): void {
+    const fewest = Math.min(...[...this.#unreachableCounts.values()].map(({ count }) => count));
+    const worse = [...this.#unreachableCounts].filter(([, { count }]) => count > fewest);
+    this.#worseSince = new Map(worse.map(([node]) => [node, this.#worseSince.get(node) ?? now]));
+    for (const [node, since] of this.#worseSince) if (now - since >= GRACE_MS) this.#brokenAt.set(node, now);
+    for (const [node, at] of this.#brokenAt) if (now - at > HOLD_DOWN_MS) this.#brokenAt.delete(node);
+  }
+
+  /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
+  #yieldLeadership(group: Replica<Waiter>, ownCount: number): void {
+    const { raft } = group;
+    if (raft.role !== 'leader') return;
+    const countOf = (replica: number): number => this.#unreachableCounts.get(nodeOf(replica))?.count ?? ownCount;
+    const candidates = raft.conf.voters.filter(
+      (replica) => countOf(replica) < ownCount && !isUnhealthy(raft.healthOf(replica)),
+    );
+    if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => group.transferLeadership(transferee)))
+      group.schedule();
+  }
+}

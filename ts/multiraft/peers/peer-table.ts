@@ -1,0 +1,76 @@
+import type { Clock } from '../../base/clock.js';
+import type { FeatureLevel } from '../../base/feature-level.js';
+import type { Labels } from '../../base/labels.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { PeerError } from '../../transport/peer-error.js';
+
+const UNKNOWN_PEER: PeerInfo = {
+  ...{ clientAddress: '', labels: {}, peerAddress: '', uid: '', levelMax: 0 },
+  ...{ isRepairing: false, error: null },
+};
+
+/** The details from a peer's last hello, and its current connection error. */
+export interface PeerInfo {
+  clientAddress: string;
+  labels: Labels;
+  peerAddress: string;
+  uid: string;
+  /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
+  levelMax: number;
+  /** True while the peer is under log repair, and does not vote. */
+  isRepairing: boolean;
+  /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
+  error: PeerError | null;
+}
+
+/** Tracks what each peer has reported about itself, and how long it has been disconnected. */
+export class PeerTable {
+  readonly peers = new Map<ReplicaId, PeerInfo>();
+  readonly #clock: Clock;
+  readonly #startedAt: number;
+  readonly #disconnectedAt = new Map<ReplicaId, number>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+    this.#startedAt = clock.now();
+  }
+
+  infoOf(id: ReplicaId): PeerInfo {
+    return this.peers.get(id) ?? UNKNOWN_PEER;
+  }
+
+  onConnected(id: ReplicaId, connected: boolean): void {
+    if (connected) this.#disconnectedAt.delete(id);
+    else this.#disconnectedAt.set(id, this.#clock.now());
+  }
+
+  /**
+   * Returns how long a disconnected peer has been unreachable, and whether it has ever been connected to this process.
+   */
+  disconnectedFor(id: ReplicaId): { readonly ms: number; readonly wasConnected: boolean } {
+    const since = this.#disconnectedAt.get(id);
+    return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
+  }
+
+  /** Returns the peers whose version does not support the given feature level. */
+  tooOldFor({ number }: FeatureLevel): ReplicaId[] {
+    return [...this.peers].filter(([, { levelMax }]) => levelMax > 0 && levelMax < number).map(([id]) => id);
+  }
+
+  /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
+  get duplicateNodeWarning(): string {
+    const errors = [...this.peers.values()].map(({ error }) => error);
+    return (
+      errors.findLast(
+        (peerError) =>
+          peerError?.source === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.isAuthenticated,
+      )?.reason ?? ''
+    );
+  }
+
+  /** Returns whether peer `id` has refused this node as not being a member. */
+  isRejectedBy(id: ReplicaId): boolean {
+    const error = this.peers.get(id)?.error;
+    return error?.source === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.subjectNode === 0;
+  }
+}

@@ -1,0 +1,41 @@
+import type { InitialState } from '../raft/config.js';
+import type { SnapshotPosition } from '../raft/ready.js';
+import type { GroupRecovery } from '../storage/index.js';
+
+/**
+ * Returns the state with which a replica's Raft core starts, from its recovered log and state machine.
+ * @param confs - The configurations in the log, with their indexes.
+ */
+export function initialRaftState(recovery: GroupRecovery, confs: InitialState['confs']): InitialState {
+  return {
+    hardState: { term: recovery.term, vote: recovery.vote, commit: recovery.commit },
+    compactedIndex: recovery.compactedIndex,
+    compactedTerm: recovery.compactedTerm,
+    termRuns: toPairs(recovery.termRuns),
+    sizes: recovery.sizes,
+    confs,
+    appliedIndex: recovery.appliedIndex,
+  };
+}
+
+// SAFETY: the persisted commit index lags, so a local snapshot may cover later entries.
+// Claim:   the raised commit index covers only committed entries.
+// Why:     a snapshot contains only committed entries, and a log that has its last entry also has all earlier ones (Log
+//          Matching).
+// Tested:  test/kv/snapshots.test.ts
+/**
+ * Raises the recovered commit index to that of the latest snapshot, so that this replica can send the snapshot as
+ * leader. It may have to: if a follower needs a snapshot before a quorum has the log, no newer one can be created.
+ * @param snapshot - The latest local snapshot, or null if there is none.
+ */
+export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
+  if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
+  const run = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
+  return run?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
+}
+
+function toPairs(flat: Float64Array): [number, number][] {
+  const out: [number, number][] = [];
+  for (let i = 0; i + 1 < flat.length; i += 2) out.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
+  return out;
+}

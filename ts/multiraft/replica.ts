@@ -1,0 +1,693 @@
+import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
+import { confStateOf, type GroupConf } from '../proto/group-conf.js';
+import type { IncomingMessage } from '../proto/peer-frames.js';
+import { nodeOf } from '../proto/replica-ids.js';
+import type { ShardOrigin } from '../proto/splitting.js';
+import { malformed } from '../proto/table-reader.js';
+import type { RaftConfig } from '../raft/config.js';
+import type { Append, Message, ReplicaId } from '../raft/messages.js';
+import { RaftNode } from '../raft/raft-node.js';
+import type { Ready } from '../raft/ready.js';
+import type { StorageProgress } from '../storage/index.js';
+import { type GroupRecovery, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
+import type { MultiRaftOptions } from './dependencies.js';
+import { DiskHealthMonitor, isUnhealthy } from './disk-health.js';
+import { Applier } from './log/applier.js';
+import { LogCompactor } from './log/compaction.js';
+import { InboundAppends } from './log/inbound.js';
+import { LeaderEntries } from './log/leader-entries.js';
+import { LogTail } from './log/log-tail.js';
+import { PendingWrites } from './log/pending-writes.js';
+import type { PendingRecord } from './log/proposals.js';
+import { Proposals } from './log/proposals.js';
+import type { BufferPool } from './log/staging.js';
+import { recordBytes } from './log/staging.js';
+import { LogWriter } from './log/writer.js';
+import { MembershipChanges } from './membership/changes.js';
+import { ConfEntries } from './membership/conf-entries.js';
+import type { GroupMembers } from './membership/group-members.js';
+import type { KnownMembers } from './membership/recovery-quorum.js';
+import { TICKS_PER_HEARTBEAT } from './options.js';
+import { CommitPiggyback } from './peers/commit-piggyback.js';
+import type { AppendSource, Outbox } from './peers/outbox.js';
+import { TermGuard } from './peers/term-guard.js';
+import { initialRaftState, raiseCommitToSnapshot } from './raft-recovery.js';
+import type { RequestTags } from './request-tags.js';
+import { SplitTracker } from './shards/splits.js';
+import type { SharedResources } from './shared-resources.js';
+import type { SnapshotFiles, SnapshotInfo } from './snapshot/files.js';
+import { SnapshotManager } from './snapshot/manager.js';
+
+/** Callbacks from a replica to the service that uses it. They must not throw. */
+export interface ReplicaListener<Waiter> {
+  /** The batches in `record` are now log entry (index, term). The entry may commit under this leader or a later one. */
+  onProposed(index: number, term: number, record: PendingRecord<Waiter>): void;
+  /** The batches in `record` were rejected and will never be in any log. */
+  onNotProposed(record: PendingRecord<Waiter>, reason: 'not-leader' | 'uncommitted-limit'): void;
+  onReadIndex(context: number, index: number): void;
+  onReadAborted(context: number): void;
+  wantsResults(from: number, to: number): boolean;
+  /** Called in each turn of the replica, after the entries that are due were passed to the state machine. */
+  onApplied(): void;
+  /**
+   * Called just before a leadership transfer starts. Commands proposed during this call still enter this leader's log.
+   */
+  beforeLeadershipTransfer(): void;
+}
+
+/** The node-wide dependencies that each replica receives. */
+export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
+  readonly tags: RequestTags;
+  readonly outbox: Outbox;
+  readonly bufferPool: BufferPool;
+  /** Returns the highest feature level that a peer supports, or zero if the peer is disconnected. */
+  readonly levelMaxOf: (node: number) => number;
+  /** Adds the replica to the next turn, and requests that turn. */
+  readonly schedule: (replica: Replica<Waiter>) => void;
+  /** Adds the replica to the current or next turn, without requesting one. */
+  readonly enqueue: (replica: Replica<Waiter>) => void;
+  /** Like `schedule`, but does not unquiesce the replica. */
+  readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
+  /** Must be called after a frame was queued outside a turn. */
+  readonly requestNetworkFlush: () => void;
+  readonly fail: (error: unknown) => void;
+}
+
+/** The initial state of a replica, and the hooks that persist its membership. */
+export interface ReplicaInit {
+  readonly id: number;
+  readonly recovery: GroupRecovery;
+  readonly membership: GroupMembers;
+  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
+  readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
+  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
+  readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
+  /** Called when the result of `confForSnapshot` is durable, as the configuration at `index`. */
+  readonly onSnapshotConfSaved: (index: number, conf: Uint8Array) => void;
+}
+
+export interface EntryCounts {
+  readonly committed: number;
+  readonly applied: number;
+}
+
+const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 } as const;
+
+/** Once this many bytes of commands have accumulated, they are proposed without waiting for the WAL write in flight. */
+const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
+
+/**
+ * One Raft group's replica on this node. It drives the Raft core: it turns each `Ready` into WAL writes, outgoing
+ * messages and applied entries. It also manages the group's snapshots and log compaction.
+ *
+ * `Waiter` is the service's type for a request that waits for the result of a proposal.
+ */
+export class Replica<Waiter> implements AppendSource {
+  readonly id: number;
+  readonly raft: RaftNode;
+  readonly applier: Applier;
+  readonly proposals: Proposals<Waiter>;
+  readonly pendingWrites = new PendingWrites();
+  readonly splits = new SplitTracker();
+  /** The queue of requested membership changes. */
+  readonly changes = new MembershipChanges();
+  /**
+   * Called in each turn with the applied index. Setting it makes the replica apply entries as soon as they commit. It
+   * also turns off thrifty replication, because the observers on the other replicas need the entries equally early.
+   */
+  appliedObserver: ((applied: number) => void) | null = null;
+  readonly #context: NodeContext<Waiter>;
+  readonly #membership: GroupMembers;
+  readonly #createSnapshotManager: () => SnapshotManager;
+  /** Created on first use, because most replicas never handle a snapshot. */
+  #snapshots: SnapshotManager | null = null;
+  readonly #logTail: LogTail;
+  readonly #leaderEntries: LeaderEntries;
+  readonly #inbound: InboundAppends;
+  readonly #writer: LogWriter;
+  readonly #confEntries: ConfEntries;
+  readonly #commitPiggyback: CommitPiggyback;
+  readonly #compactor: LogCompactor<Waiter>;
+  readonly #health: DiskHealthMonitor<Waiter>;
+  readonly #termGuard: TermGuard;
+  readonly #initialCounts: EntryCounts;
+  #listener: ReplicaListener<Waiter> | null = null;
+  readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
+  #isStopped = false;
+  #pauseCount = 0;
+  #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
+  #lastRoleState = { role: '', term: 0, leader: 0 };
+
+  constructor(context: NodeContext<Waiter>, init: ReplicaInit) {
+    const { id, membership, onConfCommitted } = init;
+    const { storage, network, limits, clock, bufferPool } = context;
+    this.id = id;
+    this.#context = context;
+    this.#membership = membership;
+    const files = context.snapshotFiles(id, context.tags);
+    const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
+    const confOptions = {
+      membership,
+      onConfCommitted,
+      changes: this.changes,
+      isConnected: (member: ReplicaId) => network.connected(nodeOf(member)),
+      levelMaxOf: (member: ReplicaId) => context.levelMaxOf(nodeOf(member)),
+    };
+    this.#confEntries = new ConfEntries(confOptions, recovery, (member) => this.raft.isCaughtUp(member));
+    this.proposals = new Proposals(bufferPool);
+    const tickMs = context.times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
+    this.#commitPiggyback = new CommitPiggyback(context.commitNoticeTimer, tickMs, () => context.scheduleQuietly(this));
+    this.raft = new RaftNode(
+      this.#raftConfig(tickMs),
+      initialRaftState(recovery, this.#confEntries.initialConfs(recovery.lastIndex)),
+    );
+    this.applier = new Applier(
+      storage.stateMachine,
+      id,
+      recovery.appliedIndex,
+      limits,
+      () => this.schedule(),
+      context.applyTimer,
+    );
+    this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
+    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
+    this.#writer = new LogWriter(id, storage.log, this.#logTail, this.#confEntries, this.splits);
+    this.#inbound = new InboundAppends(storage.log, this.#logTail.stage, toBuildInfo(membership.build), bufferPool);
+    this.#createSnapshotManager = this.#snapshotManagerFactory(files, init);
+    this.#compactor = new LogCompactor(this, context, () => this.#snapshots ?? NO_SNAPSHOT_RETENTION);
+    this.#initialCounts = { committed: this.raft.commit, applied: recovery.appliedIndex };
+    this.#health = new DiskHealthMonitor(this, context);
+    this.#termGuard = new TermGuard(clock, () => this.raft.term);
+  }
+
+  #raftConfig(tickMs: number): RaftConfig {
+    const { limits, times, random, metaGroupId, laggingFollowers } = this.#context;
+    const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
+    return {
+      id: this.#membership.id,
+      electionTicks,
+      heartbeatTicks: TICKS_PER_HEARTBEAT,
+      electionJitter: () => Math.min(electionTicks - 1, Math.floor(random() * electionTicks)),
+      inflightMessagesMax: limits.inflightMessagesMax,
+      inflightBytesMax: limits.inflightBytesMax,
+      appendBytesMax: limits.appendBytesMax,
+      uncommittedBytesMax: limits.uncommittedBytesMax,
+      catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
+      catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
+      laggingGroupCount: laggingFollowers.laggingGroupCount,
+      isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
+      needsInitialState: this.id !== metaGroupId,
+      noopEntryBytes: recordBytes(this.#membership.noopPayload.length),
+    };
+  }
+
+  setListener(listener: ReplicaListener<Waiter>): void {
+    this.#listener = listener;
+  }
+
+  stop(): void {
+    if (!this.#isStopped) this.#compactor.stop();
+    this.#snapshots?.stop();
+    this.#isStopped = true;
+    this.applier.stop();
+    this.#commitPiggyback.stop();
+  }
+
+  // ---- State
+
+  /** True if the replica was removed from this node, or the node has stopped. */
+  get isStopped(): boolean {
+    return this.#isStopped;
+  }
+
+  get epoch(): number {
+    return this.raft.epoch;
+  }
+
+  /** The revision of the last command in the log, committed or not. */
+  get lastRevision(): number {
+    return this.#logTail.end.nextRevision - 1;
+  }
+
+  get logTime(): LogTail['time'] {
+    return this.#logTail.time;
+  }
+
+  /** The latest committed configuration. */
+  get conf(): GroupConf {
+    return this.#membership.conf;
+  }
+
+  /** The log index of the latest committed configuration. */
+  get confIndex(): number {
+    return this.#membership.index;
+  }
+
+  /** The members named in the log, including uncommitted configurations. */
+  get knownMembers(): KnownMembers {
+    return this.#confEntries.knownMembers;
+  }
+
+  get level(): FeatureLevel {
+    return this.#confEntries.level;
+  }
+
+  /**
+   * True if this replica is the leader and has applied its no-op entry, and thus everything committed in earlier terms.
+   */
+  get isEstablishedLeader(): boolean {
+    const { role, term } = this.raft;
+    return (
+      role === 'leader' &&
+      this.#leaderEntries.noopEntry.term === term &&
+      this.applier.applied >= this.#leaderEntries.noopEntry.index
+    );
+  }
+
+  /** True while the WAL's submission queue is full. The replica makes no progress until its write is accepted. */
+  get isBlocked(): boolean {
+    return this.#blockedReady !== null;
+  }
+
+  /** True if the Raft core has no pending `Ready` and all of its writes are durable. */
+  get isPersisted(): boolean {
+    return this.pendingWrites.allDurable && !this.raft.hasReady();
+  }
+
+  /** True while the storage engine has a WAL write or an apply in progress for this replica. */
+  get awaitsStorage(): boolean {
+    return !this.pendingWrites.isEmpty || this.applier.awaitsStorage;
+  }
+
+  /** True if the disk is full or stalled. */
+  get isDiskUnhealthy(): boolean {
+    return this.#health.isUnhealthy;
+  }
+
+  /** True if the whole log is committed, durable and applied, no work is pending, and the disk is healthy. */
+  get isCaughtUp(): boolean {
+    const { raft, applier, pendingWrites, proposals } = this;
+    const { lastIndex, commit, durableIndex } = raft;
+    const isDone = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
+    return isDone && pendingWrites.isEmpty && proposals.isEmpty && !raft.hasReady() && !this.isDiskUnhealthy;
+  }
+
+  /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
+  get canQuiesce(): boolean {
+    const { raft, splits, applier, isEstablishedLeader } = this;
+    if (!isEstablishedLeader || !this.isCaughtUp || raft.transferee !== 0 || !splits.isComplete(applier.applied))
+      return false;
+    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
+    const { network } = this.#context;
+    const { id, conf, lastIndex } = raft;
+    const preventsQuiescing = (member: ReplicaId): boolean =>
+      member !== id &&
+      (!raft.hasAcknowledged(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
+      network.connected(nodeOf(member));
+    return !conf.allVoters.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
+  }
+
+  /** The numbers of entries committed and applied since this replica was started. */
+  get entryCounts(): EntryCounts {
+    const { raft, applier } = this;
+    return {
+      committed: raft.commit - this.#initialCounts.committed,
+      applied: applier.applied - this.#initialCounts.applied,
+    };
+  }
+
+  /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
+  detectRoleChange(): boolean {
+    const { role, term, leader } = this.raft;
+    const previous = this.#lastRoleState;
+    if (previous.role === role && previous.term === term && previous.leader === leader) return false;
+    if (previous.role !== role || previous.leader !== leader) {
+      const { logger, id: replica } = this.#context;
+      const groupField = this.id === this.#context.metaGroupId ? {} : { group: this.id };
+      logger.info('role', { replica, ...groupField, role, term, leader: nodeOf(leader) });
+    }
+    this.#lastRoleState = { role, term, leader };
+    return true;
+  }
+
+  // ---- Requests from the service
+
+  /** Requests a turn for this replica. */
+  schedule(): void {
+    this.#context.schedule(this);
+  }
+
+  /**
+   * Called after commands were added to `proposals`. Requests a turn, unless the commands are being delayed: the event
+   * that ends the delay causes a turn anyway.
+   */
+  onCommandsAdded(): void {
+    if (this.shouldDelayProposals) this.#context.enqueue(this);
+    else this.#context.schedule(this);
+  }
+
+  /** See `LogTail.raiseRevision`. */
+  raiseRevision(revision: number): void {
+    this.#logTail.raiseRevision(revision);
+  }
+
+  get isProposingPaused(): boolean {
+    return this.#pauseCount > 0;
+  }
+
+  /**
+   * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
+   * once), or when this replica loses or transfers leadership.
+   */
+  pauseProposing(): () => void {
+    this.#pauseCount++;
+    return () => {
+      this.#pauseCount--;
+      if (!this.#isStopped) this.schedule();
+    };
+  }
+
+  /**
+   * Applies the committed entries in the current turn instead of deferring the write, because a request waits for it.
+   */
+  applyNow(): void {
+    this.applier.requestApply();
+    this.#context.enqueue(this);
+  }
+
+  /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
+  transferLeadership(id: ReplicaId): boolean {
+    if (this.raft.canTransferLeadershipTo(id)) this.#listener?.beforeLeadershipTransfer();
+    return this.raft.transferLeadershipTo(id);
+  }
+
+  /**
+   * Proposes a split that moves the keys from `key` onward to the new group `id`.
+   * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
+   */
+  split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'hand', limit: 0 }): string {
+    const problem = this.#leaderEntries.splitBlocker();
+    if (problem !== '' || this.#blockedReady !== null) return problem || 'the WAL write queue is full';
+    this.processReady(); // the no-op entry must come first
+    const refusal = this.#leaderEntries.proposeSplit(key, id, origin);
+    if (refusal === '') this.schedule();
+    return refusal;
+  }
+
+  // ---- Input from peers, storage and the ticker
+
+  /** Returns an error message if no correct replica can have reached `term`, or null if the term is plausible. */
+  checkTerm(term: number): string | null {
+    if (this.#termGuard.isPlausible(term)) return null;
+    return `implausible term ${term}: this replica is in term ${this.raft.term}, and so many elections cannot have happened`;
+  }
+
+  /**
+   * Validates a peer's message and stages its records.
+   * @returns The message to pass to the Raft core, or null if it has to be dropped for now. Raft sends it again.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or no correct replica could have
+   *   sent it.
+   */
+  receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
+    if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
+    const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
+    const message = this.#inbound.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
+    const problem = this.raft.validateMessage(message);
+    if (problem !== '')
+      throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
+    return message;
+  }
+
+  #hasPrevEntry({ index, logTerm }: Append): boolean {
+    return index <= this.raft.commit || this.raft.termAt(index) === logTerm;
+  }
+
+  /** Called when the connection to a node has ended. Messages in flight to or from that node are lost. */
+  onDisconnected(nodeId: number): void {
+    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId);
+    this.#snapshots?.sender.onDisconnected(nodeId);
+  }
+
+  /** Called when a node has lost entries that it had acknowledged, so that the leader resets its progress. */
+  onPeerLostLog(nodeId: number): void {
+    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId, true);
+  }
+
+  #replicasOn(nodeId: number): readonly ReplicaId[] {
+    const { members } = this.knownMembers;
+    const found = members.filter((replicaId) => nodeOf(replicaId) === nodeId);
+    return found.length > 0 ? found : [nodeId];
+  }
+
+  /** Returns whether the storage engine has completed anything that this replica waits for. */
+  isAffectedBy({ durableSeq, applyCount }: StorageProgress): boolean {
+    const { isBlocked, pendingWrites, applier } = this;
+    return isBlocked || pendingWrites.hasCompleted(durableSeq) || applier.mayHaveProgressed(applyCount);
+  }
+
+  /** Processes the WAL writes and applies that have completed since the last turn. */
+  onProgress({ durableSeq, diskFull, applyCount }: StorageProgress): void {
+    this.onDurable(durableSeq);
+    this.#health.onProgress(diskFull);
+    if (this.applier.pollProgress(applyCount)) this.raft.onApplied(this.applier.applied);
+  }
+
+  /** Reports that all WAL writes up to `walSeq` are durable, and sends the messages that waited for them. */
+  onDurable(walSeq: number): void {
+    this.pendingWrites.confirm(walSeq, ({ persist, messages }) => {
+      if (persist !== null) this.raft.onDurable(persist);
+      this.#context.outbox.add(this, messages);
+    });
+  }
+
+  /** @param isAdmitted - If false, the Raft core does not tick. */
+  tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
+    if (!afterPause) this.#health.update(now, progress.diskFull);
+    if (isAdmitted) this.raft.tick(afterPause);
+    this.changes.tick();
+    this.#compactor.maybeCompact(now, progress, false);
+  }
+
+  // ---- The steps of a turn, in order
+
+  /** Proposes the accumulated commands, and then the next configuration change, if any. */
+  propose(): void {
+    if (this.#blockedReady !== null) return;
+    // The no-op entry must come first.
+    if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
+    if (this.shouldDelayProposals) return;
+    if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
+    for (const record of this.proposals.drain()) {
+      const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
+      const proposed = this.raft.propose(bytes);
+      if ('rejected' in proposed) {
+        this.#listener?.onNotProposed(record, proposed.rejected);
+        continue;
+      }
+      const entry = { index: proposed.index, term: this.raft.term, bytes };
+      this.#logTail.seal(entry, RECORD_KINDS.commands, record);
+      this.#listener?.onProposed(entry.index, entry.term, record);
+    }
+    this.#leaderEntries.proposeConf();
+  }
+
+  // SAFETY: commands are delayed while earlier entries are being written (see `GroupCommit`). An entry proposed at once
+  // would only queue at each disk, whereas the accumulated commands share one entry, one message and one write.
+  // Claim:   commands wait only until the earlier entry is durable here or on a quorum, whichever is first. They wait
+  //          at most one tick for entries of other groups.
+  // Why:     both events request a turn (storage progress, or a peer's frame), and each turn checks this condition
+  //          again, so adding commands need not request one. If neither event occurs, nothing could commit anyway. A
+  //          replica that has lost leadership rejects the commands as not proposed.
+  // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
+  //          delayed.
+  // Tested:  test/multiraft/group-commit.test.ts
+  get shouldDelayProposals(): boolean {
+    const { role, transferee } = this.raft;
+    // A leadership transfer completes only when the transferee has every entry, so do not delay them.
+    if (role !== 'leader' || transferee !== 0) return false;
+    if (this.#pauseCount > 0) return true;
+    if (this.applier.isBehind) return true; // a turn is requested when the applier catches up
+    return (
+      (this.#context.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
+    );
+  }
+
+  /** True if this replica leads and its last entry is neither durable locally nor committed. */
+  get hasEntryInFlight(): boolean {
+    const { role, lastIndex, commit, durableIndex } = this.raft;
+    return role === 'leader' && lastIndex > commit && lastIndex > durableIndex;
+  }
+
+  /** True if the Raft core has a `Ready` that can be handled in this turn. */
+  get hasReady(): boolean {
+    return !this.isBlocked && this.raft.hasReady();
+  }
+
+  /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
+  processReady(): void {
+    this.#context.outbox.add(this, this.#commitPiggyback.takeDue());
+    if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
+    while (this.raft.hasReady()) {
+      const ready = this.raft.ready();
+      if (ready.noopEntry !== null) this.#leaderEntries.onBecomeLeader(ready.noopEntry);
+      if (!this.#handleReady(ready)) return;
+    }
+    if (this.raft.hasDeferred)
+      this.#context.deferredFollowerTimer.schedule(this.#sendToDeferredFollowers, this.#context.limits.followerDelayMs);
+  }
+
+  /**
+   * Submits the writes of a `Ready`, then handles its messages, committed entries, reads and snapshots. Returns false
+   * if the WAL's queue is full, in which case the `Ready` is kept for a later turn.
+   */
+  #handleReady(ready: Ready): boolean {
+    if (!this.#writer.submit(ready)) {
+      this.#blockedReady = ready;
+      return false;
+    }
+    this.#blockedReady = null;
+    const { outbox, clock } = this.#context;
+    outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
+    const messages = ready.sendWhenDurable;
+    const { persist } = ready;
+    if (persist === null && this.pendingWrites.isEmpty) outbox.add(this, messages);
+    else this.pendingWrites.add({ walSeq: this.#writer.lastWalSeq, persist, messages, submittedAt: clock.now() });
+    let bytes = 0;
+    for (const entry of ready.append) bytes += entry.bytes;
+    this.applier.allowUpTo(ready.applyUpTo, bytes);
+    // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
+    // needs its no-op entry applied to be fully functional; or a split has committed, and the child needs a quorum of
+    // replicas for its first election.
+    const { applied } = this.applier;
+    const isNewLeader =
+      this.raft.role === 'leader' &&
+      applied < this.#leaderEntries.noopEntry.index &&
+      this.#leaderEntries.noopEntry.index <= ready.applyUpTo;
+    const isObserved = this.appliedObserver !== null && applied < ready.applyUpTo;
+    if (isObserved || isNewLeader || this.splits.hasSplitToApply(applied, ready.applyUpTo)) {
+      this.applier.requestApply();
+      this.#commitPiggyback.flushSoon();
+    }
+    this.#confEntries.adoptUpTo(ready.applyUpTo);
+    for (const read of ready.reads) this.#listener?.onReadIndex(read.context, read.index);
+    for (const context of ready.readsLost) this.#listener?.onReadAborted(context);
+    for (const follower of ready.needSnapshot) this.snapshots.sender.enqueue(follower);
+    if (ready.needSnapshot.length > 0) this.schedule();
+    if (ready.install !== null) this.snapshots.install(ready.install);
+    return true;
+  }
+
+  readonly #sendToDeferredFollowers = (): void => {
+    if (this.#isStopped || !this.raft.hasDeferred) return;
+    this.raft.flushDeferred();
+    this.schedule();
+  };
+
+  /** Passes committed entries to the state machine. */
+  apply(): void {
+    const { applier, raft } = this;
+    if (applier.run(this.#wantsResults)) raft.onApplied(applier.applied);
+    this.#listener?.onApplied();
+    this.appliedObserver?.(applier.applied);
+  }
+
+  /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
+  endTurn(): void {
+    if (this.#blockedReady !== null) return;
+    this.#logTail.stage.clear();
+    this.#inbound.clear();
+    this.proposals.clear();
+  }
+
+  // ---- AppendSource: called by the outbox
+
+  mayStillSend(append: Append, epoch: number): boolean {
+    const { raft } = this;
+    if (this.#isStopped) return false;
+    return (
+      raft.role === 'leader' && raft.term === append.term && raft.epoch === epoch && append.index + 1 >= raft.firstIndex
+    );
+  }
+
+  isAcknowledged({ to, last }: Append): boolean {
+    return this.raft.hasAcknowledged(to, last);
+  }
+
+  onSendFailed(to: ReplicaId): void {
+    this.raft.onUnreachable(to);
+  }
+
+  // ---- Snapshots and log compaction
+
+  get snapshots(): SnapshotManager {
+    this.#snapshots ??= this.#createSnapshotManager();
+    return this.#snapshots;
+  }
+
+  /** Copies the two hooks out of `init`, so that the returned function does not keep the recovered log in memory. */
+  #snapshotManagerFactory(
+    files: SnapshotFiles,
+    { confForSnapshot, onSnapshotConfSaved }: ReplicaInit,
+  ): () => SnapshotManager {
+    return () =>
+      new SnapshotManager({
+        ...this.#context,
+        group: this.id,
+        raft: this.raft,
+        applier: this.applier,
+        files,
+        confIndex: () => this.confIndex,
+        confForSnapshot,
+        onInstalled: (info, conf) => {
+          onSnapshotConfSaved(info.index, conf);
+          this.#onSnapshotInstalled(info);
+          this.schedule();
+        },
+      });
+  }
+
+  /** Advances snapshot transfers and installation. Called once per turn. */
+  advanceSnapshots(): void {
+    this.#snapshots?.advance();
+  }
+
+  /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
+  get statusNote(): string {
+    const statusNote = this.#snapshots?.receiver.statusNote ?? '';
+    return statusNote === '' || this.id === this.#context.metaGroupId ? statusNote : `shard ${this.id}: ${statusNote}`;
+  }
+
+  /** Resets the replica after a snapshot has replaced its state machine and log. */
+  #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotInfo): void {
+    this.#logTail.resetTo({ index, term, time, nextRevision });
+    this.splits.onLogTruncated(index);
+    this.#confEntries.clear();
+    this.applier.resetTo(index);
+    this.raft.onInstalled(index, confStateOf(this.#membership.conf));
+  }
+
+  /**
+   * Creates a snapshot and requests compaction of the log, except for the newest entries.
+   * @throws EraftError (as a rejection) if the snapshot cannot be created.
+   */
+  compact(): Promise<SnapshotInfo> {
+    return new Promise((resolve, reject) => {
+      this.snapshots.create((error, info) => {
+        if (info === null) {
+          reject(error);
+          return;
+        }
+        this.#compactor.request();
+        resolve(info);
+      });
+    });
+  }
+
+  /**
+   * Called occasionally while the replica is quiescent. The log can be compacted only after the store has flushed,
+   * which may be long after the last write.
+   */
+  compactQuiescentLog(now: number, progress: StorageProgress): void {
+    this.#compactor.maybeCompact(now, progress, true);
+  }
+}

@@ -1,0 +1,283 @@
+import { ShardMapCache } from '../placement/shard-map-cache.js';
+import type { ControlMessage } from '../proto/control-messages.js';
+import type { SplitChild, StorageProgress } from '../storage/index.js';
+import type { MultiRaftService } from './dependencies.js';
+import { ControlMessageSender } from './peers/control-messages.js';
+import { PartitionDetector } from './peers/partial-partition.js';
+import type { EntryCounts, NodeContext, Replica } from './replica.js';
+import { AntiEntropy } from './shards/anti-entropy.js';
+import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
+import { ReplicaLifecycle } from './shards/lifecycle.js';
+import { PlacementCommandHandler } from './shards/placement-commands.js';
+import { Quiescence } from './shards/quiescence.js';
+
+/** The number of quiescent replicas whose log is checked for compaction in one tick. */
+const COMPACTION_CHECKS_PER_TICK = 16;
+
+export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
+  /** This node's replica of the meta group. */
+  readonly metaReplica: Replica<Waiter>;
+  /** Returns the ids of all nodes in the cluster. */
+  readonly nodes: () => readonly number[];
+  /** Returns whether this node may vote, acknowledge entries and lead. */
+  readonly isParticipating: () => boolean;
+  readonly requestTurn: () => void;
+  /** Returns whether the local replica of the meta group is under log repair. */
+  readonly isRepairing: () => boolean;
+}
+
+/**
+ * Holds all replicas of a node and decides which of them run in a turn. Also owns the components that work across
+ * groups, such as quiescence, replica lifecycle and descriptor broadcast.
+ */
+export class Scheduler<Waiter> {
+  /** The replicas that run in the current or next turn. */
+  readonly scheduled = new Set<Replica<Waiter>>();
+  readonly shardMap: ShardMapCache;
+  readonly controlMessages: ControlMessageSender;
+  readonly quiescence: Quiescence<Waiter>;
+  readonly placementCommands: PlacementCommandHandler<Waiter>;
+  readonly descriptorBroadcast: DescriptorBroadcast<Waiter>;
+  readonly antiEntropy: AntiEntropy;
+  readonly partitionDetector: PartitionDetector<Waiter>;
+  readonly lifecycle: ReplicaLifecycle<Waiter>;
+  readonly #options: SchedulerOptions<Waiter>;
+  readonly #replicas = new Map<number, Replica<Waiter>>();
+  /** Replicas with a WAL write or an apply in progress. */
+  readonly #awaitingStorage = new Set<Replica<Waiter>>();
+  /** Replicas whose commands are delayed by group commit. */
+  readonly #awaitingGroupCommit = new Set<Replica<Waiter>>();
+  /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
+  #compactionQueue: Replica<Waiter>[] = [];
+  #removedEntryCounts: EntryCounts = { committed: 0, applied: 0 };
+  #splitCount = 0;
+  #service: MultiRaftService<Waiter> | null = null;
+
+  constructor(options: SchedulerOptions<Waiter>) {
+    this.#options = options;
+    const { id, metaReplica, network, clock, storage, nodes } = options;
+    this.#replicas.set(metaReplica.id, metaReplica);
+    this.shardMap = new ShardMapCache(id);
+    this.controlMessages = new ControlMessageSender(network, clock);
+    const isConnected = (nodeId: number): boolean => network.connected(nodeId);
+    this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
+    this.quiescence.unquiesce(metaReplica);
+    this.placementCommands = new PlacementCommandHandler(
+      metaReplica.id,
+      (groupId) => this.#replicas.get(groupId),
+      (groupId) => this.shardMap.find(groupId) !== undefined,
+      storage.stateMachine,
+    );
+    const connectedPeers = (): number[] => nodes().filter(isConnected);
+    const { shardMap, controlMessages } = this;
+    const find = (group: number): Replica<Waiter> | undefined => this.#replicas.get(group);
+    this.descriptorBroadcast = new DescriptorBroadcast({
+      id,
+      shardMap,
+      stateMachine: storage.stateMachine,
+      controlMessages,
+      connectedPeers,
+      find,
+    });
+    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.id, shardMap, controlMessages, connectedPeers });
+    const groups = (): Replica<Waiter>[] => [...this.all];
+    this.partitionDetector = new PartitionDetector({
+      id,
+      metaGroup: metaReplica,
+      controlMessages,
+      network,
+      logger: options.logger,
+      nodes,
+      groups,
+    });
+    this.lifecycle = new ReplicaLifecycle<Waiter>({
+      ...options,
+      controlMessages: this.controlMessages,
+      find: (group) => this.#replicas.get(group),
+      nodesOf: (group) => this.shardMap.nodesOf(group),
+      onReplicaAdded: (replica) => this.#onReplicaAdded(replica),
+      onReplicaRemoved: (replica) => this.#onReplicaRemoved(replica),
+    });
+  }
+
+  /** Starts the shard replicas that are stored in the data directory. */
+  open(): void {
+    this.lifecycle.open();
+  }
+
+  attachService(service: MultiRaftService<Waiter>): void {
+    this.#service = service;
+    for (const replica of this.#replicas.values()) replica.setListener(service.onReplicaAdded(replica));
+  }
+
+  get all(): Iterable<Replica<Waiter>> {
+    return this.#replicas.values();
+  }
+
+  /** The total over all replicas since the process started, including removed ones. */
+  get entryCounts(): EntryCounts {
+    return [...this.all].reduce(addEntryCounts, this.#removedEntryCounts);
+  }
+
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#replicas.get(group);
+  }
+
+  /** Adds the replica to the next turn, and requests that turn. */
+  schedule(replica: Replica<Waiter>): void {
+    this.enqueue(replica);
+    this.#options.requestTurn();
+  }
+
+  /** Adds the replica to the current or next turn, without requesting one. Unquiesces it if it is a leader. */
+  enqueue(replica: Replica<Waiter>): void {
+    this.scheduled.add(replica);
+    this.quiescence.onWork(replica);
+  }
+
+  /** Like `schedule`, but does not unquiesce the replica. */
+  scheduleQuietly(replica: Replica<Waiter>): void {
+    this.scheduled.add(replica);
+    this.#options.requestTurn();
+  }
+
+  /** Schedules every replica, after an event that may affect any of them. */
+  scheduleAll(): void {
+    for (const replica of this.#replicas.values()) this.scheduled.add(replica);
+    this.#options.requestTurn();
+  }
+
+  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
+  sendPlacementCommand(command: ControlMessage): void {
+    const leader = this.shardMap.find(command.group)?.leader ?? 0;
+    if (leader === this.#options.id) this.placementCommands.handle(command);
+    else if (leader !== 0) this.controlMessages.send(leader, command);
+    this.#options.requestTurn();
+  }
+
+  /** Schedules and notifies the replicas that the storage engine's progress since the last turn affects. */
+  onProgress(progress: StorageProgress): void {
+    for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
+    for (const replica of this.scheduled) replica.onProgress(progress);
+    if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(this.#options.storage.takeSplitChildren());
+    this.#splitCount = progress.splitCount;
+  }
+
+  /** Adds the replicas with delayed commands to this turn, if the group commit that they waited for has finished. */
+  resumeDelayedProposals(): void {
+    const { groupCommit } = this.#options;
+    groupCommit.update();
+    if (groupCommit.isInFlight || this.#awaitingGroupCommit.size === 0) return;
+    for (const replica of this.#awaitingGroupCommit) this.scheduled.add(replica);
+    this.#awaitingGroupCommit.clear();
+  }
+
+  /** True if any replica of this turn waits for the disk or for a quorum. */
+  get awaitsDiskOrQuorum(): boolean {
+    for (const replica of this.scheduled) if (!replica.pendingWrites.isEmpty || replica.raft.awaitsQuorum) return true;
+    return false;
+  }
+
+  /**
+   * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
+   */
+  endTurn(): void {
+    for (const replica of this.scheduled) {
+      replica.endTurn();
+      if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);
+      else this.#awaitingStorage.delete(replica);
+      if (!replica.proposals.isEmpty) this.#awaitingGroupCommit.add(replica);
+      this.quiescence.afterTurn(replica);
+    }
+    this.scheduled.clear();
+  }
+
+  /**
+   * Ticks the active replicas and runs the periodic cross-group tasks.
+   * @param isAdmitted - False if this node is not admitted to the cluster. Its Raft cores then do not tick.
+   */
+  tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
+    const { activeReplicas } = this.quiescence;
+    this.quiescence.tick(now, (replica) => replica !== this.#options.metaReplica);
+    this.#options.laggingFollowers.recount(activeReplicas);
+    for (const replica of activeReplicas) {
+      replica.tick(now, afterPause, progress, isAdmitted);
+      this.scheduled.add(replica);
+    }
+    this.#compactQuiescentLogs(now, progress);
+    this.lifecycle.tick(activeReplicas);
+    this.descriptorBroadcast.measureSizes(now, activeReplicas);
+    this.antiEntropy.tick(now);
+    this.partitionDetector.tick(now);
+  }
+
+  /**
+   * See `MultiRaft.compact`. If one shard fails, the others are still compacted and the first error is thrown at the
+   * end.
+   */
+  async compact(): ReturnType<Replica<Waiter>['compact']> {
+    const metaSnapshot = await this.#options.metaReplica.compact();
+    let { bytes } = metaSnapshot;
+    let failure: unknown;
+    for (const replica of [...this.all]) {
+      if (replica === this.#options.metaReplica || replica.isStopped || replica.applier.applied === 0) continue;
+      try {
+        bytes += (await replica.compact()).bytes;
+      } catch (error) {
+        if (this.find(replica.id) === replica) failure ??= error;
+      }
+    }
+    if (failure !== undefined) throw failure;
+    return { ...metaSnapshot, bytes };
+  }
+
+  stop(): void {
+    for (const replica of this.#replicas.values()) replica.stop();
+  }
+
+  #compactQuiescentLogs(now: number, progress: StorageProgress): void {
+    if (this.quiescence.quiescentCount === 0) return;
+    if (this.#compactionQueue.length === 0) this.#compactionQueue = [...this.#replicas.values()];
+    for (const replica of this.#compactionQueue.splice(-COMPACTION_CHECKS_PER_TICK)) {
+      if (!replica.isStopped && !this.quiescence.activeReplicas.has(replica))
+        replica.compactQuiescentLog(now, progress);
+    }
+  }
+
+  #onSplitsApplied(children: readonly SplitChild[]): void {
+    this.lifecycle.onSplitsApplied(children);
+    const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
+    const present = [...changed].map((id) => this.#replicas.get(id));
+    this.descriptorBroadcast.onSplit(present.filter((group): group is Replica<Waiter> => group !== undefined));
+  }
+
+  #onReplicaAdded(replica: Replica<Waiter>): void {
+    const { conf, raft } = replica;
+    this.#replicas.set(replica.id, replica);
+    this.quiescence.unquiesce(replica);
+    if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
+    const index = replica.confIndex;
+    const groups = this.#replicas;
+    const child = {
+      get hasCommitted() {
+        // A replica is removed only by a membership change, so a removed child has also committed an entry.
+        return raft.commit > index || groups.get(replica.id) !== replica;
+      },
+    };
+    groups.get(conf.parent)?.splits.onChildCreated(child);
+  }
+
+  #onReplicaRemoved(replica: Replica<Waiter>): void {
+    for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
+    this.#replicas.delete(replica.id);
+    this.#removedEntryCounts = addEntryCounts(this.#removedEntryCounts, replica);
+    this.quiescence.remove(replica);
+    this.#options.diskHealthLog.onReplicaRemoved(replica.id);
+    this.descriptorBroadcast.onReplicaRemoved(replica.id);
+    this.#service?.onReplicaRemoved(replica);
+  }
+}
+
+function addEntryCounts<Waiter>(sum: EntryCounts, { entryCounts }: Replica<Waiter>): EntryCounts {
+  return { committed: sum.committed + entryCounts.committed, applied: sum.applied + entryCounts.applied };
+}

@@ -1,0 +1,57 @@
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+
+/** How often the digest of the whole shard map is sent to each peer. */
+const DIGEST_INTERVAL_MS = 1_000;
+
+export interface AntiEntropyOptions {
+  readonly metaGroupId: number;
+  readonly shardMap: ShardMapCache;
+  readonly controlMessages: ControlMessageSender;
+  readonly connectedPeers: () => readonly number[];
+}
+
+// SAFETY: a node misses a descriptor broadcast, because a queue was full, or it was disconnected or not yet started.
+// Claim:   soon after the last change, all connected nodes have the same shard map.
+// Why:     each node periodically sends a digest of its shard map to its peers. A peer with a different digest replies
+//          with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
+//          descriptors by the same rule (ts/placement/merge-descriptors.ts), so they converge.
+// Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
+// Tested:  test/scenarios/shards/anti-entropy.test.ts, test/placement/shard-map-cache.test.ts
+/** Finds and repairs differences between the shard maps of nodes. */
+export class AntiEntropy {
+  readonly #options: AntiEntropyOptions;
+  #lastSentAt = 0;
+
+  constructor(options: AntiEntropyOptions) {
+    this.#options = options;
+  }
+
+  /** Sends nothing if this node knows only one group. If it has missed a split, a peer starts the exchange. */
+  tick(now: number): void {
+    if (now - this.#lastSentAt < DIGEST_INTERVAL_MS) return;
+    this.#lastSentAt = now;
+    const { connectedPeers, shardMap } = this.#options;
+    if (shardMap.groupCount > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
+  }
+
+  /** Sends per-bucket digests to a newly connected peer, so that it returns the missed descriptors at once. */
+  onConnected(node: number): void {
+    const { shardMap } = this.#options;
+    if (shardMap.groupCount > 1) this.#sendDigest(node, shardMap.digest.buckets);
+  }
+
+  /** Handles a peer's digest. `sums` is either one digest of its whole shard map, or one digest per bucket. */
+  onDigest(from: number, sums: readonly number[]): void {
+    const { shardMap, controlMessages } = this.#options;
+    const { total, buckets } = shardMap.digest;
+    if (sums.length > 1)
+      for (const descriptor of shardMap.descriptorsDifferingFrom(sums))
+        controlMessages.send(from, { type: 'shard', ...descriptor });
+    else if (sums[0] !== total) this.#sendDigest(from, buckets);
+  }
+
+  #sendDigest(node: number, sums: readonly number[]): void {
+    this.#options.controlMessages.send(node, { type: 'known', group: this.#options.metaGroupId, sums });
+  }
+}

@@ -1,0 +1,146 @@
+import { toLatin1 } from '../../base/bytes.js';
+import { MiB } from '../../base/limits.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import type { ShardDescriptor } from '../../proto/control-messages.js';
+import { confStateOf } from '../../proto/group-conf.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+import type { Replica } from '../replica.js';
+
+/** How often the sizes of active shards are measured. */
+const MEASURE_INTERVAL_MS = 5_000;
+
+export interface DescriptorBroadcastOptions<Waiter> {
+  /** The id of this node. */
+  readonly id: number;
+  readonly shardMap: ShardMapCache;
+  readonly stateMachine: StateMachine;
+  readonly controlMessages: ControlMessageSender;
+  readonly connectedPeers: () => readonly number[];
+  readonly find: (group: number) => Replica<Waiter> | undefined;
+}
+
+/** The values whose change triggers a broadcast. */
+interface BroadcastState {
+  /** Zero if this node was not the leader. */
+  readonly term: number;
+  readonly confIndex: number;
+  readonly splits: number;
+  readonly sizeClass: number;
+}
+
+/**
+ * Keeps the shard maps of all nodes current: a leader broadcasts its shard's descriptor whenever it changes.
+ * `AntiEntropy` repairs lost broadcasts.
+ */
+export class DescriptorBroadcast<Waiter> {
+  readonly #options: DescriptorBroadcastOptions<Waiter>;
+  /** The state of each local group at its last broadcast. */
+  readonly #lastBroadcast = new Map<number, BroadcastState>();
+  /** The recent size of each locally led shard, on a logarithmic scale with steps of about 20%. */
+  readonly #sizeClasses = new Map<number, number>();
+  #measuredAt = 0;
+
+  constructor(options: DescriptorBroadcastOptions<Waiter>) {
+    this.#options = options;
+  }
+
+  /** Called on each tick. */
+  measureSizes(now: number, activeReplicas: Iterable<Replica<Waiter>>): void {
+    if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
+    this.#measuredAt = now;
+    for (const replica of activeReplicas) {
+      if (replica.isEstablishedLeader)
+        this.#sizeClasses.set(replica.id, sizeClassOf(this.#options.stateMachine.keyRange(replica.id)?.bytes ?? 0));
+    }
+  }
+
+  /**
+   * Broadcasts the changed descriptors of this turn's replicas. A follower broadcasts only once after it starts, in
+   * case no other node knows the group. Returns whether the local shard map has changed.
+   */
+  broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
+    const { version } = this.#options.shardMap;
+    for (const replica of scheduled) {
+      if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.id)) this.#broadcastIfChanged(replica);
+      else this.#retractLeadership(replica.id);
+    }
+    return version !== this.#options.shardMap.version;
+  }
+
+  /** Broadcasts the parents and children of a split. Any replica may do so; the leaders add their identity later. */
+  onSplit(groups: readonly Replica<Waiter>[]): void {
+    for (const group of groups) this.#broadcastIfChanged(group);
+  }
+
+  /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
+  sendDescriptor(node: number, id: number): void {
+    const descriptor = this.#options.shardMap.rawDescriptor(id);
+    if (descriptor) this.#options.controlMessages.send(node, { type: 'shard', ...descriptor });
+  }
+
+  onDescriptor(descriptor: ShardDescriptor): void {
+    this.#options.shardMap.merge(descriptor);
+    this.#retractLeadership(descriptor.group);
+  }
+
+  onReplicaRemoved(group: number): void {
+    this.#lastBroadcast.delete(group);
+    this.#sizeClasses.delete(group);
+    this.#retractLeadership(group);
+  }
+
+  /**
+   * If the shard map names this node as the leader but it has stepped down, broadcasts that. No other node may know it.
+   */
+  #retractLeadership(id: number): void {
+    const descriptor = this.#options.shardMap.rawDescriptor(id);
+    if (
+      descriptor?.leader !== this.#options.id ||
+      descriptor.hasSteppedDown ||
+      this.#options.find(id)?.raft.role === 'leader'
+    )
+      return;
+    this.#broadcast({ ...descriptor, hasSteppedDown: true });
+  }
+
+  #broadcastIfChanged(group: Replica<Waiter>): void {
+    const { raft, confIndex, splits, applier, isEstablishedLeader } = group;
+    // Wait until the configuration is applied, so that the members and the key range are from the same point in the
+    // log.
+    if (applier.applied < confIndex) return;
+    const term = isEstablishedLeader ? raft.term : 0;
+    const previous = this.#lastBroadcast.get(group.id);
+    const sizeClass = this.#sizeClasses.get(group.id) ?? 0;
+    const sameTermAndConf = previous?.term === term && previous.confIndex === confIndex;
+    if (sameTermAndConf && previous.splits === splits.appliedCount && previous.sizeClass === sizeClass) return;
+    this.#lastBroadcast.set(group.id, { term, confIndex, splits: splits.appliedCount, sizeClass });
+    const descriptor = this.#buildDescriptor(group, term);
+    if (descriptor !== null) this.#broadcast(descriptor);
+  }
+
+  #broadcast(descriptor: ShardDescriptor): void {
+    const { shardMap, connectedPeers, controlMessages } = this.#options;
+    if (!shardMap.merge(descriptor)) return;
+    const merged = shardMap.rawDescriptor(descriptor.group) ?? descriptor;
+    for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'shard', ...merged });
+  }
+
+  #buildDescriptor({ id, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
+    const range = this.#options.stateMachine.keyRange(id);
+    if (range === null) return null;
+    const { voters, learners } = confStateOf(conf);
+    const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
+    return {
+      ...{ group: id, start, end, system: range.system },
+      ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
+      ...{ leader: term === 0 ? 0 : this.#options.id, term, hasSteppedDown: false },
+      ...{ bytes: range.bytes, index: applier.applied, origin: conf.origin },
+    };
+  }
+}
+
+function sizeClassOf(bytes: number): number {
+  return Math.round(4 * Math.log2(1 + bytes / MiB));
+}

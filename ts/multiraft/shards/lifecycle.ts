@@ -1,0 +1,368 @@
+import { toLatin1 } from '../../base/bytes.js';
+import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
+import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
+import type { Message, ReplicaId } from '../../raft/messages.js';
+import type { GroupRecovery, SplitChild } from '../../storage/index.js';
+import { emptyRecovery } from '../empty-recovery.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+import { type NodeContext, Replica } from '../replica.js';
+import { CreationGuard } from './creation-guard.js';
+import { EarlyMessages } from './early-messages.js';
+import { LostReplicas } from './lost-replicas.js';
+import { replicaOnNode, ShardMembers } from './shard-members.js';
+
+export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
+  readonly controlMessages: ControlMessageSender;
+  /** Returns whether this node may vote, acknowledge entries and lead. */
+  readonly isParticipating: () => boolean;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
+  /** Returns whether the local replica of the meta group is under log repair. */
+  readonly isRepairing: () => boolean;
+  /** Returns the nodes that have a replica of the group, according to the shard map. */
+  readonly nodesOf: (group: number) => readonly number[];
+  readonly onReplicaAdded: (localReplica: Replica<Waiter>) => void;
+  readonly onReplicaRemoved: (localReplica: Replica<Waiter>) => void;
+}
+
+/** The local replica of a shard, with its bookkeeping. The meta group has none. */
+interface LocalShard<Waiter> {
+  readonly localReplica: Replica<Waiter>;
+  readonly members: ShardMembers;
+  /** The shard's start key if the replica was created on a peer's request. Empty otherwise. */
+  readonly start: Uint8Array;
+  /** When the peers were last asked whether this replica is still a member. */
+  lastMembershipCheckAt: number;
+}
+
+/** How often a replica without a leader asks whether it is still a member. */
+const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000;
+const NO_KEY = new Uint8Array(0);
+
+/**
+ * Creates and destroys the shard replicas on this node.
+ *
+ * A replica is created by a local split, or on request of its group's leader. It is destroyed after a membership change
+ * has removed it, and its id is never used again.
+ *
+ * SAFETY: a replica was removed, but some node does not know that yet.
+ * Claim:   no replica ever votes or acknowledges under that id again.
+ * Why:     a tombstone with the id is made durable before any data is deleted (`Storage.remove`), and no replica of
+ *          that group with an id up to the tombstone's is created again. Members send removal notices only for ids that
+ *          a committed configuration has dropped, and ids are not reused.
+ * Assumes: the transport has authenticated the sender.
+ * Tested:  test/kv/placement.test.ts
+ */
+export class ReplicaLifecycle<Waiter> {
+  readonly #options: ReplicaLifecycleOptions<Waiter>;
+  readonly #shards = new Map<number, LocalShard<Waiter>>();
+  readonly #tombstones: Map<number, ReplicaId>;
+  readonly #deleting = new Set<number>();
+  readonly #earlyMessages: EarlyMessages;
+  readonly #lost: LostReplicas;
+  readonly #creationGuard: CreationGuard<Waiter>;
+  /** Deletions that failed, and are retried on the next tick. */
+  #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
+
+  constructor(options: ReplicaLifecycleOptions<Waiter>) {
+    this.#options = options;
+    this.#tombstones = new Map(options.storage.tombstones().map(({ group, replica }) => [group, replica]));
+    this.#earlyMessages = new EarlyMessages(options.clock);
+    const nodesOf = (group: number): readonly number[] => options.nodesOf(group).filter((node) => node !== options.id);
+    this.#lost = new LostReplicas({ ...options, nodesOf });
+    this.#creationGuard = new CreationGuard(options);
+  }
+
+  /** Starts the shard replicas that are stored in the data directory. */
+  open(): void {
+    const { storage, id: node, metaGroupId } = this.#options;
+    // A parent has a lower id than its children, and must be started first.
+    const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
+    const isDamaged = recovered.some(({ group, damaged }) => group === metaGroupId && damaged !== undefined);
+    for (const recovery of recovered) {
+      const { group, conf: saved, confIndex, damaged } = recovery;
+      if (group === metaGroupId || saved === undefined) continue;
+      const conf = decodeGroupConf(saved);
+      const replica = replicaOnNode(conf, node);
+      if (isDamaged || damaged !== undefined) this.#lost.add(group, replica || makeReplicaId(node, 0));
+      else if (
+        this.#creationGuard.isUntouchedSinceSplit(recovery) &&
+        conf.parent !== 0 &&
+        !this.#creationGuard.mayInheritId(conf.parent, replica)
+      )
+        this.#deleteReplica(group, replica);
+      else this.#createReplica(recovery, conf, confIndex);
+    }
+  }
+
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#shards.get(group)?.localReplica;
+  }
+
+  /** A warning about replicas that may have lost data, or an empty string if there are none. */
+  get problem(): string {
+    return this.#lost.problem;
+  }
+
+  /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
+  markAllLost(): void {
+    for (const { localReplica, members } of this.#shards.values()) {
+      this.#stopReplica(localReplica);
+      this.#lost.add(localReplica.id, members.id);
+    }
+  }
+
+  /**
+   * Called before the meta group's log repair is marked complete. If this node may have lost a replica of the shard
+   * that was split off the meta group, writes a tombstone for it. Returns true once the repair may complete.
+   */
+  tombstoneLostReplicas(): boolean {
+    const { replicaToTombstone } = this.#creationGuard;
+    const isKnown = this.#shards.has(FIRST_SHARD) || this.#lost.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
+    if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
+    if (replicaToTombstone === 0 || isKnown) return true;
+    this.#deleteReplica(FIRST_SHARD, replicaToTombstone);
+    return false;
+  }
+
+  /** Starts the replicas that local splits have created. */
+  onSplitsApplied(children: readonly SplitChild[]): void {
+    // A child may already have split again. Start it before its own children, which have higher ids.
+    const inOrder = [...children].sort((a, b) => a.group - b.group);
+    for (const { group, parent, index, term, time, revision, conf } of inOrder) {
+      const members = decodeGroupConf(conf);
+      const replica = replicaOnNode(members, this.#options.id);
+      if (this.#shards.has(group) || this.#lost.has(group)) continue;
+      if (replica !== 0 && !this.#creationGuard.mayInheritId(parent, replica)) {
+        this.#deleteReplica(group, replica);
+        continue;
+      }
+      const position = {
+        compactedIndex: index,
+        compactedTerm: term,
+        lastIndex: index,
+        lastTime: time,
+        nextRevision: revision + 1,
+      };
+      const applied = { appliedIndex: index, appliedTerm: term, appliedRevision: revision, commit: index, term };
+      const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, members, index);
+      if (localReplica === null) continue;
+      // The parent's leader campaigns at once, so that it keeps leading these keys.
+      if (this.#options.find(parent)?.raft.role === 'leader') localReplica.raft.campaign();
+      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.raft.step(vote);
+      this.#options.schedule(localReplica);
+    }
+  }
+
+  /**
+   * Handles a Raft message for a replica that is not on this node.
+   * @param from - The sender's node id.
+   */
+  onUnknownReplica(from: number, group: number, message: Message): void {
+    if (this.#deleting.has(group) || this.#lost.has(group)) return;
+    if (message.to <= (this.#tombstones.get(group) ?? 0)) {
+      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica: message.to });
+      return;
+    }
+    if (message.type === 'vote' || message.type === 'preVote') this.#earlyMessages.bufferVote(group, message);
+    else if (message.type === 'append' || message.type === 'heartbeat')
+      this.#earlyMessages.recordDroppedLeaderMessage(group, message);
+    else return;
+    this.#options.controlMessages.sendThrottled(from, { type: 'absent', group });
+  }
+
+  /**
+   * Returns whether the group accepts messages from replica `from`. A removed replica is sent a removal notice instead,
+   * unless it is still the leader and has yet to transfer leadership.
+   */
+  acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
+    const { id: group, conf, raft } = localReplica;
+    if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
+    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'gone', group, replica: from });
+    return false;
+  }
+
+  onControlMessage(from: number, message: ControlMessage): void {
+    const shard = this.#shards.get(message.group);
+    if (message.type === 'absent' && shard !== undefined) this.#requestCreation(from, shard);
+    else if (message.type === 'here' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
+    else if ((message.type === 'whether' || message.type === 'lost') && shard !== undefined)
+      this.acceptsSender(shard.localReplica, { from: message.replica });
+    else if (message.type === 'summons') this.#onCreateRequest(from, message, shard);
+    else if (message.type === 'gone') this.#onRemovalNotice(message.group, message.replica, shard);
+  }
+
+  #onRemovalNotice(group: number, replica: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
+    if (shard !== undefined && shard.members.id <= replica) this.#remove(shard);
+    const lost = this.#lost.removeUpTo(group, replica);
+    if (lost !== 0) this.#deleteReplica(group, lost);
+  }
+
+  /**
+   * Destroys the replicas that were removed from their groups. Quiescent replicas are skipped, because they have a
+   * leader that counts them as members.
+   */
+  tick(activeReplicas: Iterable<Replica<Waiter>>): void {
+    this.#lost.tick();
+    for (const [group, replica] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replica);
+    for (const replica of activeReplicas) {
+      const shard = this.#shards.get(replica.id);
+      if (shard === undefined) continue;
+      const { role, transferee } = replica.raft;
+      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
+      else this.#checkMembership(shard);
+    }
+  }
+
+  /**
+   * Asks the peers whether a leaderless replica is still a member. A removed replica does not receive the entry that
+   * removes it. The members that it knows may be gone too, so the nodes in the shard map are asked as well.
+   */
+  #checkMembership(shard: LocalShard<Waiter>): void {
+    const { localReplica, members } = shard;
+    const { raft, id: group } = localReplica;
+    const now = this.#options.clock.now();
+    if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
+    shard.lastMembershipCheckAt = now;
+    const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
+    peers.delete(this.#options.id);
+    for (const peer of peers) this.#options.controlMessages.send(peer, { type: 'whether', group, replica: members.id });
+  }
+
+  /**
+   * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
+   * leader yet.
+   */
+  #requestCreation(node: number, { localReplica, members }: LocalShard<Waiter>): void {
+    const { conf, index } = members;
+    const { raft, id: group } = localReplica;
+    const replica = replicaOnNode(conf, node);
+    const range = this.#options.storage.stateMachine.keyRange(group);
+    const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
+    if ((raft.role !== 'leader' && !isLeaderlessChild) || replica === 0 || range === null) return;
+    const isVoter = raft.conf.isVoter(replica);
+    if (!isVoter) localReplica.onPeerLostLog(node);
+    const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
+    const start = toLatin1(range.start);
+    this.#options.controlMessages.sendThrottled(node, {
+      type: 'summons',
+      group,
+      replica,
+      isVoter,
+      index,
+      confIndex: bytes,
+      start,
+    });
+  }
+
+  /**
+   * Resends to a newly created replica at once, because earlier messages to it were dropped. Its log may contain
+   * another split, whose child should not have to wait for a heartbeat.
+   */
+  #onPeerReplicaCreated(node: number, { localReplica }: LocalShard<Waiter>): void {
+    if (localReplica.raft.role !== 'leader') return;
+    localReplica.onPeerLostLog(node);
+    this.#options.schedule(localReplica);
+  }
+
+  #onCreateRequest(
+    from: number,
+    message: ControlMessage & { type: 'summons' },
+    existing: LocalShard<Waiter> | undefined,
+  ): void {
+    const { group, replica, isVoter, index, confIndex, start } = message;
+    if (nodeOf(replica) !== this.#options.id || group === this.#options.metaGroupId || this.#deleting.has(group))
+      return;
+    if (existing !== undefined || this.#lost.has(group)) {
+      this.#onRemovalNotice(group, replica - 1, existing);
+      return;
+    }
+    const { stateMachine, log } = this.#options.storage;
+    const startKey = Buffer.from(start, 'latin1');
+    if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
+    // Check this after the key ranges: the apply thread may split one of them concurrently, and this group may descend
+    // from that child.
+    if (this.#options.storage.hasUnreportedSplitChild()) return;
+    // A split has just created the group, and the next turn starts its replica.
+    if (stateMachine.keyRange(group) !== null) return;
+    const members = decodeGroupConf(Buffer.from(confIndex, 'base64'));
+    const isTombstoned = replica <= (this.#tombstones.get(group) ?? 0);
+    if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(members.parent, replica))) {
+      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica });
+      return;
+    }
+    log.saveConf(group, index, encodeGroupConf(members));
+    this.#createReplica(emptyRecovery(group), members, index, startKey);
+  }
+
+  /**
+   * Includes groups that are being deleted, because a split that they executed may still be on its way into the store.
+   */
+  *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
+    yield [this.#options.metaGroupId, NO_KEY];
+    for (const [group, { start }] of this.#shards) yield [group, start];
+    for (const group of this.#deleting) yield [group, NO_KEY];
+  }
+
+  #createReplica(
+    recovery: GroupRecovery,
+    conf: GroupConf,
+    index: number,
+    start: Uint8Array = NO_KEY,
+  ): Replica<Waiter> | null {
+    const { id: node, build, storage, logger } = this.#options;
+    const { group } = recovery;
+    const replica = replicaOnNode(conf, node);
+    if (replica === 0) {
+      // This node joined the parent after the split, or has left this group. The local data belongs to no current
+      // member.
+      this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId) - 1)));
+      return null;
+    }
+    const members = new ShardMembers(replica, build, conf, index);
+    const localReplica = new Replica<Waiter>(this.#options, {
+      id: group,
+      recovery,
+      membership: members,
+      onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
+      confForSnapshot: (saved) => saved,
+      onSnapshotConfSaved: (snapshotIndex, saved) => members.adoptSnapshotConf(saved, snapshotIndex),
+    });
+    localReplica.raft.setVotingEnabled(this.#options.isParticipating());
+    this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
+    logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
+    this.#options.onReplicaAdded(localReplica);
+    const leader = this.#earlyMessages.takeLeader(group);
+    if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'here', group });
+    return localReplica;
+  }
+
+  #remove({ localReplica, members }: LocalShard<Waiter>): void {
+    const { id: group } = localReplica;
+    this.#options.logger.info('removing a shard replica', { replica: this.#options.id, group });
+    this.#stopReplica(localReplica);
+    this.#deleteReplica(group, members.id);
+  }
+
+  #stopReplica(localReplica: Replica<Waiter>): void {
+    this.#shards.delete(localReplica.id);
+    localReplica.stop();
+    this.#options.onReplicaRemoved(localReplica);
+  }
+
+  #deleteReplica(group: number, replica: ReplicaId): void {
+    const { storage, tags } = this.#options;
+    this.#deleting.add(group);
+    const tag = tags.register((status) => {
+      // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
+      if (status !== 0) {
+        this.#deletionsToRetry.push([group, replica]);
+        return;
+      }
+      this.#deleting.delete(group);
+      this.#tombstones.set(group, Math.max(replica, this.#tombstones.get(group) ?? 0));
+    });
+    storage.removeReplica(group, replica, tag);
+  }
+}

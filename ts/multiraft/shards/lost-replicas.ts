@@ -1,0 +1,70 @@
+import type { Clock } from '../../base/clock.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+
+export interface LostReplicasOptions {
+  readonly controlMessages: ControlMessageSender;
+  readonly clock: Clock;
+  /** Returns the peers that may have a replica of the group. */
+  readonly nodesOf: (group: number) => Iterable<number>;
+}
+
+const REPORT_INTERVAL_MS = 1_000;
+
+// SAFETY: a shard replica may have lost votes or acknowledged entries, because its node's log is corrupt or was rolled
+// back.
+// Claim:   no entry that the group committed with this replica's help is lost.
+// Why:     the replica is not run, so it neither votes nor acknowledges. At least floor(n / 2) other members have each
+//          such entry, and every quorum without this replica includes one of them. Any new leader therefore has all
+//          those entries, and removes the replica with a later one. The group then gets an empty replica with a new id.
+// Assumes: the storage engine reports the damage at each start until the replica's data is deleted, which happens after
+//          its removal. A group that has no quorum without this replica waits for its other members. If those are lost
+//          too, it needs `eraft recover`.
+// Tested:  test/embed/data-dir.test.ts
+/** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
+export class LostReplicas {
+  readonly #options: LostReplicasOptions;
+  readonly #replicas = new Map<number, ReplicaId>();
+  #lastReportAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: LostReplicasOptions) {
+    this.#options = options;
+  }
+
+  add(group: number, replica: ReplicaId): void {
+    this.#replicas.set(group, replica);
+    this.#lastReportAt = Number.NEGATIVE_INFINITY;
+  }
+
+  has(group: number): boolean {
+    return this.#replicas.has(group);
+  }
+
+  /**
+   * Stops tracking the group's lost replica if its id is at most `upTo`. Returns that id, or zero if none was removed.
+   */
+  removeUpTo(group: number, upTo: ReplicaId): ReplicaId {
+    const replica = this.#replicas.get(group) ?? 0;
+    if (replica > upTo) return 0;
+    this.#replicas.delete(group);
+    return replica;
+  }
+
+  /** A warning for the operator, or an empty string if no replica is lost. */
+  get problem(): string {
+    const groups = [...this.#replicas.keys()];
+    if (groups.length === 0) return '';
+    const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
+    return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
+  }
+
+  tick(): void {
+    const now = this.#options.clock.now();
+    if (this.#replicas.size === 0 || now - this.#lastReportAt < REPORT_INTERVAL_MS) return;
+    this.#lastReportAt = now;
+    for (const [group, replica] of this.#replicas) {
+      for (const node of this.#options.nodesOf(group))
+        this.#options.controlMessages.send(node, { type: 'lost', group, replica });
+    }
+  }
+}

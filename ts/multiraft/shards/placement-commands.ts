@@ -1,0 +1,82 @@
+import { toLatin1 } from '../../base/bytes.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { MembershipChanges, PlacementChange } from '../membership/changes.js';
+import type { Replica } from '../replica.js';
+import { replicaOnNode } from './shard-members.js';
+
+/** Requests a membership change that supersedes any earlier request with the same `key`. */
+function requestLatest(
+  changes: MembershipChanges,
+  change: PlacementChange,
+  latest: Map<string, object>,
+  key: string,
+): void {
+  const token = {};
+  latest.set(key, token);
+  const isLatest = (): boolean => latest.get(key) === token;
+  changes.request(change, isLatest, () => isLatest() && latest.delete(key));
+}
+
+/** Executes placement commands on a shard's leader. The sender repeats each command until it has taken effect. */
+export class PlacementCommandHandler<Waiter> {
+  readonly #metaGroupId: number;
+  readonly #find: (group: number) => Replica<Waiter> | undefined;
+  /** The token of the latest request for each key. */
+  readonly #latestRequests = new Map<string, object>();
+  readonly #groupExists: (group: number) => boolean;
+  readonly #stateMachine: StateMachine;
+
+  /** @param metaGroupId - Commands never change the members of this group. */
+  constructor(
+    metaGroupId: number,
+    find: (group: number) => Replica<Waiter> | undefined,
+    groupExists: (group: number) => boolean,
+    stateMachine: StateMachine,
+  ) {
+    this.#stateMachine = stateMachine;
+    this.#groupExists = groupExists;
+    this.#metaGroupId = metaGroupId;
+    this.#find = find;
+  }
+
+  /** Returns false if the command shows that the sender's shard map is stale. */
+  handle(command: ControlMessage): boolean {
+    const replica = this.#find(command.group);
+    if (replica?.raft.role !== 'leader') return false;
+    let isUpToDate = true;
+    if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
+    if (command.type === 'split' && isUpToDate)
+      replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
+    else if (command.type === 'lead') replica.transferLeadership(replicaOnNode(replica.conf, command.node));
+    else if (command.type === 'place') isUpToDate = this.#place(replica, command);
+    else if (command.type === 'lost') this.#drop(replica, command.replica);
+    replica.schedule();
+    return isUpToDate;
+  }
+
+  /**
+   * Rejects a command that was planned for a different configuration, so that a delayed one cannot undo a later change.
+   */
+  #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
+    if (replica.id === this.#metaGroupId || replica.confIndex !== confIndex) return false;
+    requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.id}`);
+    return true;
+  }
+
+  /** Checks the shard's end key, because a midpoint that was computed before another split is no longer valid. */
+  #hasExpectedEnd({ group, end }: ControlMessage & { type: 'split' }): boolean {
+    return end === undefined || end === toLatin1(this.#stateMachine.keyRange(group)?.end ?? new Uint8Array(0));
+  }
+
+  #drop(replica: Replica<Waiter>, replicaId: ReplicaId): void {
+    if (replica.id === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
+    requestLatest(
+      replica.changes,
+      { type: 'drop', replica: replicaId },
+      this.#latestRequests,
+      `${replica.id}/${replicaId}`,
+    );
+  }
+}

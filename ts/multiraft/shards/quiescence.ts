@@ -1,0 +1,207 @@
+import type { Clock } from '../../base/clock.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { Message } from '../../raft/messages.js';
+import type { ControlMessageSender } from '../peers/control-messages.js';
+import type { Replica } from '../replica.js';
+
+/** How long a group must be idle before it quiesces. */
+const IDLE_MS = 1_000;
+/** How often the leader of a quiescent group asks its followers to confirm again. */
+const RECONFIRM_INTERVAL_MS = 60_000;
+
+export interface QuiescenceOptions {
+  readonly controlMessages: ControlMessageSender;
+  readonly clock: Clock;
+  readonly electionTimeoutMs: number;
+  readonly isConnected: (node: number) => boolean;
+}
+
+export type QuiesceMessage = ControlMessage & { type: 'rest' | 'rests' | 'woken' };
+
+/** The message types that unquiesce a follower, because they need more than a reply. */
+const UNQUIESCING_MESSAGES: ReadonlySet<Message['type']> = new Set([
+  'append',
+  'snapshot',
+  'preVote',
+  'vote',
+  'timeoutNow',
+]);
+
+interface IdlePeriod {
+  readonly since: number;
+  /** The last log index when the idle period began. */
+  readonly index: number;
+}
+
+interface QuiesceRequest {
+  readonly index: number;
+  readonly term: number;
+  /** The nodes that have not agreed yet. */
+  readonly pendingNodes: Set<number>;
+}
+
+// SAFETY: quiescent groups do not tick.
+// Claim:   a group whose leader fails elects a new one within an election timeout plus an election, as if it had
+//          ticked. Quiescence affects only timing, never Raft's safety.
+// Why:     a leader asks to quiesce only if its group is idle, and all reachable members have and have committed its
+//          whole log. Once they agree, all of them stop ticking. A follower then considers its leader alive as long as
+//          frames arrive from the leader's node, which sends keep-alives. The group unquiesces on a Raft message, on a
+//          request to its leader, or when a member's node disconnects or reconnects. Skipped ticks look like a process
+//          pause to Raft, and votes, quorums and terms are unchanged.
+// Assumes: a connection ends with its process, so a restarted node is not mistaken for the former leader. If a leader
+//          silently steps down and cannot campaign, its followers notice only when its once-a-minute confirmation fails
+//          to arrive.
+// Tested:  test/kv/quiescence.test.ts
+/** Decides which replicas are active and tick, and which are quiescent. */
+export class Quiescence<Waiter> {
+  readonly activeReplicas = new Set<Replica<Waiter>>();
+  readonly #options: QuiescenceOptions;
+  readonly #idle = new Map<Replica<Waiter>, IdlePeriod>();
+  readonly #requests = new Map<Replica<Waiter>, QuiesceRequest>();
+  /** The time at which each quiescent replica last confirmed that state, oldest first. */
+  readonly #quiescentSince = new Map<Replica<Waiter>, number>();
+  /** For each peer, the quiescent replicas whose leader is on that peer, or that lead a follower on it. */
+  readonly #quiescentByPeer = new Map<number, Set<Replica<Waiter>>>();
+  readonly #lastSeenAt = new Map<number, number>();
+  #lastLivenessCheckAt = 0;
+
+  constructor(options: QuiescenceOptions) {
+    this.#options = options;
+  }
+
+  get quiescentCount(): number {
+    return this.#quiescentSince.size;
+  }
+
+  /**
+   * Unquiesces a replica if the message needs work. Heartbeats and their replies do not, because they may have been in
+   * flight when the group quiesced.
+   */
+  onMessage(replica: Replica<Waiter>, { type }: Message): void {
+    const { raft, id: group } = replica;
+    const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
+    if (!needsWork || !this.#quiescentSince.has(replica)) return;
+    this.unquiesce(replica);
+    // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
+    if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
+      this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'woken', group });
+  }
+
+  /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
+  onWork(replica: Replica<Waiter>): void {
+    if (this.#quiescentSince.has(replica) && replica.raft.role === 'leader') this.unquiesce(replica);
+  }
+
+  /**
+   * Unquiesces a replica if its turn has left it leaderless, with an unhealthy disk, or as a leader that is no longer
+   * idle.
+   */
+  afterTurn(replica: Replica<Waiter>): void {
+    const { role, leader } = replica.raft;
+    const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
+    if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
+  }
+
+  unquiesce(replica: Replica<Waiter>): void {
+    this.#idle.delete(replica);
+    this.#requests.delete(replica);
+    if (this.#quiescentSince.delete(replica))
+      for (const replicas of this.#quiescentByPeer.values()) replicas.delete(replica);
+    this.activeReplicas.add(replica);
+  }
+
+  remove(replica: Replica<Waiter>): void {
+    this.unquiesce(replica);
+    this.activeReplicas.delete(replica);
+  }
+
+  /** Records that a frame has arrived from `node`. */
+  markAlive(node: number): void {
+    this.#lastSeenAt.set(node, this.#options.clock.now());
+  }
+
+  /** Unquiesces the replicas whose leader or follower is on a node that has connected or disconnected. */
+  onConnectionChange(node: number): void {
+    this.markAlive(node);
+    for (const replica of [...(this.#quiescentByPeer.get(node) ?? [])]) this.unquiesce(replica);
+  }
+
+  /**
+   * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
+   * @param mayQuiesce - Returns false for the meta group, which always stays active.
+   */
+  tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
+    for (const replica of this.activeReplicas) {
+      const { lastIndex: index } = replica.raft;
+      const idle = this.#idle.get(replica);
+      if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idle.delete(replica);
+      else if (idle?.index !== index) this.#idle.set(replica, { since: now, index });
+      else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
+    }
+    if (now - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
+    this.#lastLivenessCheckAt = now;
+    for (const [node, replicas] of this.#quiescentByPeer) {
+      if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
+      if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
+      for (const replica of [...replicas]) if (replica.raft.role !== 'leader') this.unquiesce(replica);
+    }
+    for (const [replica, since] of this.#quiescentSince) {
+      const lateMs = now - since - RECONFIRM_INTERVAL_MS;
+      if (lateMs <= 0) break;
+      const isLeader = replica.raft.role === 'leader';
+      if (isLeader && !this.#requests.has(replica)) this.#requestQuiesce(replica, now);
+      else if (lateMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS)) this.unquiesce(replica);
+    }
+  }
+
+  onControlMessage(from: number, message: QuiesceMessage, replica: Replica<Waiter>): void {
+    if (message.type === 'woken') {
+      this.onWork(replica);
+      return;
+    }
+    const { raft, id: group } = replica;
+    const { term, index } = message;
+    if (message.type === 'rest') {
+      if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
+      if (!replica.isCaughtUp) {
+        replica.applyNow(); // so that it can agree to the next request
+        return;
+      }
+      this.#quiesce(replica);
+      this.#options.controlMessages.send(from, { type: 'rests', group, term, index });
+      return;
+    }
+    const request = this.#requests.get(replica);
+    if (request === undefined || request.term !== term || request.index !== index) return;
+    request.pendingNodes.delete(from);
+    if (request.pendingNodes.size === 0) this.#quiesce(replica);
+  }
+
+  #requestQuiesce(replica: Replica<Waiter>, now: number): void {
+    const { raft, id: group, conf } = replica;
+    const { term, lastIndex: index } = raft;
+    this.#idle.set(replica, { since: now, index }); // repeats the request if a follower does not reply
+    const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
+    const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
+    const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
+    // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
+    if (raft.conf.voteResult(isReachable) !== 'won') return;
+    this.#requests.set(replica, { index, term, pendingNodes });
+    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'rest', group, term, index });
+    if (pendingNodes.size === 0) this.#quiesce(replica);
+  }
+
+  #quiesce(replica: Replica<Waiter>): void {
+    this.unquiesce(replica);
+    this.activeReplicas.delete(replica);
+    this.#quiescentSince.set(replica, this.#options.clock.now());
+    const { raft, conf } = replica;
+    for (const id of raft.role === 'leader' ? conf.members.keys() : [raft.leader]) {
+      if (id === raft.id) continue;
+      const replicas = this.#quiescentByPeer.get(nodeOf(id));
+      if (replicas === undefined) this.#quiescentByPeer.set(nodeOf(id), new Set([replica]));
+      else replicas.add(replica);
+    }
+  }
+}

@@ -1,0 +1,35 @@
+import { CoalescingTimer } from './coalescing-timer.js';
+import type { MultiRaftOptions } from './dependencies.js';
+import { DiskHealthLog } from './disk-health.js';
+import { GroupCommit } from './log/group-commit.js';
+import { LogUsage } from './log/retention.js';
+import { LaggingFollowers } from './peers/catch-up.js';
+import { SnapshotTraffic } from './snapshot/traffic.js';
+
+/** Timers, counters and limits that all replicas of a node share, because they use the same disk and network. */
+export interface SharedResources {
+  /** Triggers the deferred write of committed entries to the store. */
+  readonly applyTimer: CoalescingTimer;
+  /** Sends the commit index to followers if no append has carried it. */
+  readonly commitNoticeTimer: CoalescingTimer;
+  /** Sends entries to the followers that thrifty replication has deferred. */
+  readonly deferredFollowerTimer: CoalescingTimer;
+  readonly groupCommit: GroupCommit;
+  readonly laggingFollowers: LaggingFollowers;
+  readonly logUsage: LogUsage;
+  readonly snapshotTraffic: SnapshotTraffic;
+  readonly diskHealthLog: DiskHealthLog;
+}
+
+export function createSharedResources({ id, clock, limits, logger }: MultiRaftOptions): SharedResources {
+  return {
+    applyTimer: new CoalescingTimer(clock),
+    commitNoticeTimer: new CoalescingTimer(clock),
+    deferredFollowerTimer: new CoalescingTimer(clock),
+    groupCommit: new GroupCommit(),
+    laggingFollowers: new LaggingFollowers(limits.appendBytesMax),
+    logUsage: new LogUsage(),
+    snapshotTraffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
+    diskHealthLog: new DiskHealthLog(id, logger),
+  };
+}

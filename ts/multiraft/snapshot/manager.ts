@@ -1,0 +1,245 @@
+import type { Clock, Random } from '../../base/clock.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
+import type { SnapshotMessage } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
+import type { Network } from '../../transport/network.js';
+import type { Applier } from '../log/applier.js';
+import type { NodeLimits } from '../options.js';
+import type { Callback, SnapshotFiles, SnapshotInfo } from './files.js';
+import { SnapshotReceiver } from './receiver.js';
+import { SnapshotSender } from './sender.js';
+import type { SnapshotTraffic } from './traffic.js';
+
+/** The delay before a failed snapshot creation is retried. */
+const RETRY_MS = 1_000;
+
+/**
+ * An installation that fails with one of these errors has changed nothing. Any other error has failed the storage
+ * engine.
+ */
+const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
+  'ERAFT_BAD_REQUEST',
+  'ERAFT_DATA_DAMAGED',
+  'ERAFT_DATA_MISMATCH',
+  'ERAFT_DATA_VERSION',
+  'ERAFT_DISK_FULL',
+  'ERAFT_IO',
+  'ERAFT_OVERLOADED',
+  'ERAFT_SNAPSHOT_LOST',
+]);
+
+export interface SnapshotManagerOptions {
+  readonly group: number;
+  readonly raft: RaftNode;
+  readonly applier: Applier;
+  readonly files: SnapshotFiles;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly snapshotTraffic: SnapshotTraffic;
+  readonly requestNetworkFlush: () => void;
+  readonly fail: (error: EraftError) => void;
+  /** Returns the log index of the current configuration. */
+  readonly confIndex: () => number;
+  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
+  readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
+  /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
+  readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
+}
+
+/** Snapshot metrics: the replica's latest snapshot, and the totals of all replicas since the process started. */
+export interface SnapshotCounts {
+  readonly snapshotIndex: number;
+  readonly snapshotBytes: number;
+  readonly snapshotStreams: number;
+  readonly snapshotInstalling: 0 | 1;
+  readonly snapshotsMade: number;
+  readonly snapshotsSent: number;
+  readonly snapshotsInstalled: number;
+  readonly snapshotSentBytes: number;
+  readonly snapshotReceivedBytes: number;
+}
+
+/** A pending request for a snapshot at `minIndex` or later. */
+interface CreateRequest {
+  readonly minIndex: number;
+  readonly done: Callback<SnapshotInfo>;
+}
+
+/** Creates, sends, receives and installs the snapshots of one replica. */
+export class SnapshotManager {
+  readonly sender: SnapshotSender;
+  readonly receiver: SnapshotReceiver;
+  readonly files: SnapshotFiles;
+  readonly #options: SnapshotManagerOptions;
+  #isCreating = false;
+  #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
+  #createRetryAt = Number.NEGATIVE_INFINITY;
+  #createRequests: CreateRequest[] = [];
+  #pendingInstall: SnapshotPosition | null = null; // waits for the running apply batches to finish
+  #stopped = false;
+
+  constructor(options: SnapshotManagerOptions) {
+    this.#options = options;
+    this.files = options.files;
+    this.sender = new SnapshotSender({ ...options, requestSnapshot: () => this.#createForFollower() });
+    this.receiver = new SnapshotReceiver(options);
+  }
+
+  /** The most recently created or received snapshot, or null if there is none. */
+  get latest(): SnapshotInfo | null {
+    return this.files.latest();
+  }
+
+  /** @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available. */
+  counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
+    const { snapshotTraffic } = this.#options;
+    return {
+      snapshotIndex: latest?.index ?? 0,
+      snapshotBytes: latest?.bytes ?? 0,
+      snapshotStreams: snapshotTraffic.streams,
+      snapshotsMade: snapshotTraffic.created,
+      snapshotsSent: snapshotTraffic.sent,
+      snapshotsInstalled: snapshotTraffic.installed,
+      snapshotSentBytes: snapshotTraffic.sentBytes,
+      snapshotReceivedBytes: snapshotTraffic.receivedBytes,
+    };
+  }
+
+  /**
+   * The entries after this index are needed by followers that receive a snapshot, or that wait for the one being
+   * created.
+   */
+  get retainAfterIndex(): number {
+    return Math.min(this.#creatingFromIndex, this.sender.retainAfterIndex);
+  }
+
+  /** The factor by which the log may exceed its limits for those followers. */
+  get logLimitFactor(): number {
+    return this.sender.logRetention.logLimitFactor;
+  }
+
+  /**
+   * Creates a snapshot that includes everything applied so far. Requests that the snapshot in progress does not satisfy
+   * share the next one.
+   */
+  create(done: Callback<SnapshotInfo>): void {
+    this.#createRequests.push({ minIndex: this.#options.applier.applied, done });
+    if (!this.#isCreating) this.#startCreate();
+  }
+
+  /**
+   * @param from - The sender's node id.
+   * @param tail - The chunk's bytes, if the frame is a chunk.
+   */
+  onFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
+    if ('offer' in frame) this.receiver.onOffer(from, frame.offer);
+    else if ('chunk' in frame) this.receiver.onChunk(from, frame.chunk, tail);
+    else this.sender.onResponse(from, frame.ack);
+  }
+
+  mayStep(message: SnapshotMessage): boolean {
+    return this.receiver.mayStep(message);
+  }
+
+  /**
+   * Schedules the installation that a `Ready` has requested.
+   *
+   * SAFETY: the store is replaced while apply batches may be in progress.
+   * Claim:   no entry is applied between the start and the end of the installation.
+   * Why:     the Raft core allows no further entries from now on, the paused applier starts no batch, and the
+   *          installation starts only after the running batches have finished.
+   * Assumes: the storage engine also blocks applies (native/core/src/engine/snapshots/install.rs).
+   * Tested:  test/multiraft/snapshot-manager.test.ts
+   */
+  install(point: SnapshotPosition): void {
+    this.#options.applier.pause();
+    this.#pendingInstall = point;
+  }
+
+  /** Advances the pending installation and all transfers. Called once per turn. */
+  advance(): void {
+    const point = this.#pendingInstall;
+    if (point !== null && this.#options.applier.pendingBatches === 0) {
+      this.#pendingInstall = null;
+      this.#startInstall(point);
+    }
+    this.sender.advance();
+    this.receiver.advance();
+  }
+
+  /** Stops all transfers. Their peers are not notified, and time out. */
+  stop(): void {
+    this.#stopped = true;
+    this.sender.stop();
+  }
+
+  #startInstall(point: SnapshotPosition): void {
+    const info = this.receiver.findComplete(point);
+    if (info === null) {
+      this.#onInstallFailed(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
+      return;
+    }
+    this.#options.logger.info('installing a snapshot', {
+      group: this.#options.group,
+      index: point.index,
+      bytes: info.bytes,
+    });
+    const conf = this.#options.confForSnapshot(info.conf);
+    this.#options.files.install(point, conf, (error) => {
+      if (this.#stopped) return;
+      if (error !== null) {
+        this.#onInstallFailed(point, error);
+        return;
+      }
+      this.#options.snapshotTraffic.installed += 1;
+      this.receiver.onInstallFinished(true);
+      this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: point.index });
+      this.#options.onInstalled(info, conf);
+    });
+  }
+
+  #onInstallFailed(point: SnapshotPosition, error: EraftError): void {
+    if (!RECOVERABLE_ERRORS.has(error.code)) {
+      this.#options.fail(error);
+      return;
+    }
+    this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: point.index, error });
+    this.receiver.onInstallFinished(false);
+    this.#options.applier.resume();
+    this.#options.raft.onInstallFailed(point.index);
+  }
+
+  #createForFollower(): void {
+    if (!this.#isCreating && this.#options.clock.now() >= this.#createRetryAt) this.#startCreate();
+  }
+
+  #startCreate(): void {
+    const appliedIndex = this.#options.applier.applied;
+    this.#isCreating = true;
+    this.#creatingFromIndex = appliedIndex;
+    this.#options.files.create((error, info) => {
+      this.#isCreating = false;
+      this.#creatingFromIndex = Number.POSITIVE_INFINITY;
+      const { clock, logger } = this.#options;
+      if (info === null) {
+        this.#createRetryAt = clock.now() + RETRY_MS;
+        logger.warn('cannot create a snapshot', { error });
+      } else {
+        this.#options.snapshotTraffic.created += 1;
+        logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
+      }
+      const satisfied = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
+      this.#createRequests = this.#createRequests.filter((request) => request.minIndex > appliedIndex);
+      for (const { done } of satisfied) done(error, info);
+      if (this.#stopped) return;
+      if (this.#createRequests.length > 0 && !this.#isCreating) this.#startCreate();
+      this.sender.advance();
+    });
+  }
+}

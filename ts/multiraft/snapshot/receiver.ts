@@ -1,0 +1,203 @@
+import type { Clock } from '../../base/clock.js';
+import type { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import { encodeSnapshotAck, type SnapshotChunk, type SnapshotOffer } from '../../proto/snapshot-frames.js';
+import type { SnapshotMessage } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
+import type { Network } from '../../transport/network.js';
+import type { SnapshotFiles, SnapshotInfo } from './files.js';
+import type { SnapshotTraffic } from './traffic.js';
+
+const PENDING_CHUNKS_MAX = 4; // chunks not yet written; larger than any sender's window
+/** The delay before a failed installation is retried. */
+const RETRY_MS = 1_000;
+
+export interface SnapshotReceiverOptions {
+  readonly group: number;
+  readonly raft: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
+  readonly files: SnapshotFiles;
+  readonly snapshotTraffic: SnapshotTraffic;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Must be called after a frame was queued. */
+  readonly requestNetworkFlush: () => void;
+}
+
+interface IncomingTransfer {
+  /** The sender's node id. */
+  from: number;
+  offer: SnapshotOffer;
+  /** The next chunk to accept, or -1 while that is unknown. Earlier chunks are written or being written. */
+  nextChunk: number;
+  pendingChunks: number;
+}
+
+/**
+ * Receives one snapshot at a time from the leader. An offer of a different snapshot replaces the transfer in progress.
+ *
+ * SAFETY: bytes from the network are about to replace the replica's whole state.
+ * Claim:   the Raft core learns of a snapshot only when all of it is received, verified and durable, and the old state
+ *          is untouched until then. No string from a peer is used as a file name.
+ * Why:     chunks are written to a separate file, named by index and term. Each chunk's checksum and position are
+ *          verified, and the last chunk is verified against all others, before the file counts as complete. `mayStep`
+ *          withholds the Raft snapshot message until then.
+ * Assumes: native/core/src/snapshot/receiver.rs performs these checks. Installation verifies the whole file again.
+ * Tested:  test/multiraft/snapshot-transfer.test.ts
+ */
+export class SnapshotReceiver {
+  readonly #options: SnapshotReceiverOptions;
+  #incoming: IncomingTransfer | null = null;
+  #pinned: SnapshotInfo | null = null; // a completely received snapshot, pinned until it is installed or obsolete
+  #retryAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: SnapshotReceiverOptions) {
+    this.#options = options;
+  }
+
+  onOffer(from: number, offer: SnapshotOffer): void {
+    const { index, logTerm: term, id, chunks, bytes, transfer } = offer;
+    const refused = this.#checkOffer(from, offer);
+    if (refused !== '') {
+      this.#reply(from, transfer, 0, refused);
+      return;
+    }
+    const current = this.#incoming;
+    if (current !== null && current.offer.id === id && current.offer.bytes === bytes) {
+      // The same snapshot is offered again, after a reconnection or a lost frame.
+      current.from = from;
+      current.offer = offer;
+      if (current.nextChunk >= 0) this.#reply(from, transfer, current.nextChunk, '');
+      return;
+    }
+    const incoming: IncomingTransfer = { from, offer, nextChunk: -1, pendingChunks: 0 };
+    this.#incoming = incoming;
+    this.#options.files.receive({ index, term, id, chunks, bytes }, (error, next) => {
+      if (next === null || this.#incoming !== incoming) {
+        this.#abandon(incoming, error);
+        return;
+      }
+      incoming.nextChunk = next;
+      const { group, logger } = this.#options;
+      logger.info('receiving a snapshot', { peer: incoming.from, group, index, chunks, next });
+      this.#acknowledge(incoming, next);
+    });
+  }
+
+  onChunk(from: number, { transfer, chunkIndex }: SnapshotChunk, chunk: Uint8Array): void {
+    const incoming = this.#incoming;
+    if (incoming === null || incoming.from !== from || incoming.offer.transfer !== transfer) return;
+    // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
+    if (chunkIndex !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
+    incoming.nextChunk += 1;
+    incoming.pendingChunks += 1;
+    this.#options.snapshotTraffic.receivedBytes += chunk.length;
+    this.#options.files.receiveChunk(chunkIndex, chunk, (error, next) => {
+      incoming.pendingChunks -= 1;
+      if (next === null || this.#incoming !== incoming) this.#abandon(incoming, error);
+      else this.#acknowledge(incoming, next);
+    });
+  }
+
+  /** Returns the complete local snapshot at the given index and term, or null if there is none. */
+  findComplete({ index, term }: SnapshotPosition): SnapshotInfo | null {
+    for (const info of [this.#pinned, this.#options.files.latest()]) {
+      if (info !== null && info.index === index && info.term === term) return info;
+    }
+    return null;
+  }
+
+  /**
+   * Returns whether a snapshot message may be passed to the Raft core: if the snapshot is complete, or the core will
+   * ignore it.
+   */
+  mayStep(message: SnapshotMessage): boolean {
+    const { raft, clock } = this.#options;
+    const isRedundant =
+      message.term < raft.term || message.index <= raft.commit || raft.termAt(message.index) === message.logTerm;
+    if (isRedundant || raft.installing) return true;
+    if (clock.now() < this.#retryAt) return false;
+    if (this.findComplete({ index: message.index, term: message.logTerm }) !== null) return true;
+    this.#reply(nodeOf(message.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot');
+    return false;
+  }
+
+  /** Discards received snapshots that log replication has made obsolete. */
+  advance(): void {
+    const { commit, installing } = this.#options.raft;
+    if (installing) return;
+    if (this.#pinned !== null && this.#pinned.index <= commit) this.#unpin();
+    if (this.#incoming !== null && this.#incoming.offer.index <= commit) this.#incoming = null;
+  }
+
+  /** The progress of the incoming snapshot, for the node's status. Empty if there is none. */
+  get statusNote(): string {
+    const incoming = this.#incoming;
+    if (incoming === null || incoming.nextChunk < 0) return '';
+    const { index, bytes, chunks } = incoming.offer;
+    const percent = Math.floor((100 * incoming.nextChunk) / chunks);
+    return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
+  }
+
+  onInstallFinished(succeeded: boolean): void {
+    if (!succeeded) this.#retryAt = this.#options.clock.now() + RETRY_MS;
+    this.#incoming = null;
+    this.#unpin();
+  }
+
+  #checkOffer(from: number, { term, index }: SnapshotOffer): string {
+    const { raft } = this.#options;
+    if (term !== raft.term || nodeOf(raft.leader) !== from)
+      return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
+    if (index <= raft.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${raft.commit}`;
+    return raft.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
+  }
+
+  #acknowledge(incoming: IncomingTransfer, next: number): void {
+    const { from, offer } = incoming;
+    if (next === offer.chunks) this.#pin(offer.id);
+    this.#reply(from, offer.transfer, next, '');
+  }
+
+  /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
+  #pin(id: string): void {
+    const { files } = this.#options;
+    const latest = files.latest();
+    if (latest?.id !== id || this.#pinned?.id === id) return;
+    this.#unpin();
+    files.pin(id);
+    this.#pinned = latest;
+  }
+
+  #unpin(): void {
+    if (this.#pinned !== null) this.#options.files.unpin(this.#pinned.id);
+    this.#pinned = null;
+  }
+
+  /**
+   * Ends a transfer after a disk error or an invalid chunk, unless it was superseded. The stored chunks are reused if
+   * the snapshot is offered again.
+   */
+  #abandon(incoming: IncomingTransfer, error: EraftError | null): void {
+    if (this.#incoming !== incoming) return;
+    this.#incoming = null;
+    const { from, offer } = incoming;
+    const reason = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
+    this.#reply(from, offer.transfer, 0, reason);
+    const { group, logger } = this.#options;
+    logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
+  }
+
+  #reply(to: number, transfer: number, nextChunk: number, rejection: string): void {
+    if (
+      this.#options.network.send(
+        to,
+        encodeSnapshotAck({ group: this.#options.group, transfer, nextChunk, rejection }),
+        [],
+      )
+    )
+      this.#options.requestNetworkFlush();
+  }
+}

@@ -1,0 +1,303 @@
+import type { Clock, Random } from '../../base/clock.js';
+import { KiB } from '../../base/limits.js';
+import type { Logger } from '../../base/logger.js';
+import { randomInitialId } from '../../proto/peer-frames.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotAck } from '../../proto/snapshot-frames.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { Network } from '../../transport/network.js';
+import type { NodeLimits } from '../options.js';
+import type { SnapshotFiles, SnapshotInfo } from './files.js';
+import { SnapshotLogRetention } from './log-retention.js';
+import type { SnapshotTraffic } from './traffic.js';
+
+/** The maximum number of unacknowledged chunks per follower. A chunk is no larger than an append. */
+const WINDOW_CHUNKS = 2;
+/** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
+const QUEUE_BYTES_MAX = 256 * KiB;
+const RESPONSE_TIMEOUT_MS = 3_000;
+const OFFERS_MAX = 10; // consecutive offers without a response
+/** The delay before a failed transfer is retried. */
+const RETRY_MS = 1_000;
+
+export interface SnapshotSenderOptions {
+  readonly group: number;
+  readonly raft: Pick<
+    RaftNode,
+    'term' | 'role' | 'firstIndex' | 'progress' | 'suffixStart' | 'needsSnapshot' | 'offerSnapshot' | 'onSnapshotFailed'
+  >;
+  readonly files: SnapshotFiles;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  /** Shared by all replicas of the node. */
+  readonly snapshotTraffic: SnapshotTraffic;
+  /** Requests a new snapshot from which the log continues. Called repeatedly until one exists. */
+  readonly requestSnapshot: () => void;
+  /** Returns the log index of the current configuration. */
+  readonly confIndex: () => number;
+  /** Must be called after a frame was queued. */
+  readonly requestNetworkFlush: () => void;
+}
+
+type Phase = 'queued' | 'offered' | 'sending' | 'held';
+
+interface Transfer {
+  readonly to: ReplicaId;
+  /**
+   * A `queued` transfer waits for a snapshot, a free stream or a connection. A `delivered` one has been fully received.
+   */
+  phase: Phase;
+  id: number;
+  snapshot: SnapshotInfo | null;
+  /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
+  nextChunk: number;
+  ackedChunks: number;
+  reading: boolean;
+  /** The time of the last response or offer. */
+  lastActivityAt: number;
+  unansweredOffers: number;
+}
+
+/**
+ * Sends snapshots to the followers that the Raft core names, until they no longer need one.
+ *
+ * SAFETY: megabytes of chunks share a connection with heartbeats and appends.
+ * Claim:   no message queues behind more than `WINDOW_CHUNKS` chunks of a transfer, however slow the peer, disk or
+ *          network is.
+ * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, fewer than `WINDOW_CHUNKS`
+ *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
+ *          after writing it, so a slow disk also slows the sender.
+ * Assumes: a chunk is at most 256 KiB plus one row (docs/snapshot-format.md).
+ * Tested:  test/multiraft/snapshot-transfer.test.ts
+ */
+export class SnapshotSender {
+  readonly logRetention = new SnapshotLogRetention();
+  readonly #options: SnapshotSenderOptions;
+  readonly #transfers = new Map<ReplicaId, Transfer>();
+  readonly #retryAt = new Map<ReplicaId, number>();
+  #lastTransferId: number;
+
+  constructor(options: SnapshotSenderOptions) {
+    this.#options = options;
+    this.#lastTransferId = randomInitialId(options.random);
+  }
+
+  /** True while any follower needs a snapshot. */
+  get isBusy(): boolean {
+    return this.#transfers.size > 0;
+  }
+
+  /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
+  get retainAfterIndex(): number {
+    let lowest = this.logRetention.retainAfterIndex;
+    for (const { snapshot } of this.#transfers.values()) {
+      if (snapshot !== null) lowest = Math.min(lowest, snapshot.index);
+    }
+    return lowest;
+  }
+
+  /** Queues a transfer to a follower, replacing any earlier one. */
+  enqueue(to: ReplicaId): void {
+    const previous = this.#transfers.get(to);
+    if (previous !== undefined) this.#end(previous);
+    const initial = {
+      nextChunk: 0,
+      ackedChunks: 0,
+      reading: false,
+      lastActivityAt: 0,
+      unansweredOffers: 0,
+      snapshot: null,
+    };
+    this.#transfers.set(to, { to, phase: 'queued', id: 0, ...initial });
+    this.#options.logger.info('sending a snapshot to a replica that is new or too far behind', this.#logFields(to));
+  }
+
+  /**
+   * Frees this replica's streams for other groups. The files are not unpinned, because they are deleted with the
+   * replica.
+   */
+  stop(): void {
+    for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
+    this.#transfers.clear();
+  }
+
+  /** Requeues the unfinished transfers to a node whose connection has ended. */
+  onDisconnected(nodeId: number): void {
+    for (const transfer of this.#transfers.values()) {
+      if (nodeOf(transfer.to) !== nodeId || transfer.phase === 'held') continue;
+      this.#setPhase(transfer, 'queued'); // the response to the next offer says where to resume
+    }
+  }
+
+  /**
+   * Handles a follower's acknowledgement or refusal.
+   * @param from - The follower's node id.
+   */
+  onResponse(from: number, { transfer: number, nextChunk, rejection }: SnapshotAck): void {
+    const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
+    const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
+    if (transfer === undefined || snapshot === null || phase === 'queued') return;
+    // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
+    const refersToAnyTransfer = number === 0 && phase === 'held';
+    if (!refersToAnyTransfer && number !== transfer.id) return;
+    if (rejection !== '') {
+      this.#fail(transfer, rejection);
+      return;
+    }
+    if (phase === 'held' || nextChunk > snapshot.chunks || (phase === 'sending' && nextChunk < transfer.ackedChunks))
+      return;
+    if (phase === 'offered') transfer.nextChunk = nextChunk;
+    this.#setPhase(transfer, 'sending');
+    transfer.unansweredOffers = 0;
+    transfer.ackedChunks = nextChunk;
+    transfer.nextChunk = Math.max(transfer.nextChunk, nextChunk);
+    transfer.lastActivityAt = this.#options.clock.now();
+    if (nextChunk === snapshot.chunks) this.#complete(transfer, snapshot);
+    else this.#sendNextChunk(transfer, snapshot);
+  }
+
+  /** Starts, continues and times out transfers. Called in each turn of the replica, and thus on each tick. */
+  advance(): void {
+    this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
+    if (this.#transfers.size === 0) return;
+    for (const transfer of [...this.#transfers.values()]) {
+      if (!this.#options.raft.needsSnapshot(transfer.to)) this.#end(transfer);
+      else this.#advance(transfer);
+    }
+  }
+
+  #advance(transfer: Transfer): void {
+    const { phase, snapshot } = transfer;
+    if (phase === 'held') return;
+    if (phase === 'queued') {
+      this.#start(transfer);
+      return;
+    }
+    if (snapshot === null) return;
+    if (snapshot.index < this.#options.raft.firstIndex - 1) {
+      this.#fail(transfer, 'the log was compacted past the snapshot; a newer one will be sent at a higher rate');
+      return;
+    }
+    const timedOut = this.#options.clock.now() - transfer.lastActivityAt > RESPONSE_TIMEOUT_MS;
+    if (timedOut && transfer.unansweredOffers >= OFFERS_MAX) this.#fail(transfer, 'the follower does not respond');
+    else if (timedOut) this.#offer(transfer, snapshot);
+    else if (phase === 'sending') this.#sendNextChunk(transfer, snapshot);
+  }
+
+  #start(transfer: Transfer): void {
+    const { raft, files, network, limits, clock, requestSnapshot } = this.#options;
+    if (clock.now() < (this.#retryAt.get(transfer.to) ?? 0)) return;
+    if (!network.connected(nodeOf(transfer.to)) || this.#options.snapshotTraffic.streams >= limits.snapshotStreamsMax)
+      return;
+    const latest = files.latest();
+    // The snapshot must not predate the log or the current configuration. An older configuration may omit the receiver,
+    // which would then conclude that it is not a member.
+    if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
+      this.#unpin(transfer);
+      this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
+      requestSnapshot();
+      return;
+    }
+    if (transfer.snapshot?.id !== latest.id) {
+      this.#unpin(transfer);
+      files.pin(latest.id);
+      this.logRetention.onTransferStarted(transfer.to, latest.index);
+    }
+    transfer.id = ++this.#lastTransferId;
+    transfer.unansweredOffers = 0;
+    this.#offer(transfer, latest);
+  }
+
+  #offer(transfer: Transfer, snapshot: SnapshotInfo): void {
+    const { raft, group, clock } = this.#options;
+    const { index, term: logTerm, id, chunks, bytes } = snapshot;
+    this.#setPhase(transfer, 'offered');
+    transfer.snapshot = snapshot;
+    transfer.lastActivityAt = clock.now();
+    transfer.unansweredOffers += 1;
+    const offer = { transfer: transfer.id, group, term: raft.term, index, logTerm, id, chunks, bytes };
+    this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), []);
+  }
+
+  #sendNextChunk(transfer: Transfer, snapshot: SnapshotInfo): void {
+    const { files, network, clock } = this.#options;
+    const { to, id } = transfer;
+    if (transfer.reading || transfer.nextChunk >= snapshot.chunks) return;
+    if (transfer.nextChunk - transfer.ackedChunks >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX)
+      return;
+    if (!this.#options.snapshotTraffic.rateLimiter.allows(clock.now())) return;
+    transfer.reading = true;
+    const chunk = transfer.nextChunk;
+    files.read(snapshot.id, chunk, (error, bytes) => {
+      transfer.reading = false;
+      const isCurrent = transfer.phase === 'sending' && transfer.id === id && transfer.nextChunk === chunk;
+      if (!isCurrent || this.#transfers.get(to) !== transfer) return;
+      if (bytes === null) {
+        this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
+        return;
+      }
+      this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
+      transfer.nextChunk = chunk + 1;
+      if (
+        this.#sendFrame(
+          to,
+          encodeSnapshotChunk({ group: this.#options.group, transfer: id, chunkIndex: chunk }, bytes.length),
+          [bytes],
+        )
+      ) {
+        this.#options.snapshotTraffic.sentBytes += bytes.length;
+      }
+      this.#sendNextChunk(transfer, snapshot);
+    });
+  }
+
+  /** The follower has all chunks, so the Raft core can now send its snapshot message. */
+  #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
+    this.#setPhase(transfer, 'held');
+    this.#options.snapshotTraffic.sent += 1;
+    this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
+    if (!this.#options.raft.offerSnapshot(transfer.to, { index, term }))
+      this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
+  }
+
+  #sendFrame(to: ReplicaId, sealed: Uint8Array, tail: Uint8Array[]): boolean {
+    const queued = this.#options.network.send(nodeOf(to), sealed, tail);
+    if (queued) this.#options.requestNetworkFlush();
+    return queued; // a dropped frame is detected by the response timeout
+  }
+
+  #fail(transfer: Transfer, reason: string): void {
+    this.#end(transfer);
+    this.#retryAt.set(transfer.to, this.#options.clock.now() + RETRY_MS);
+    this.#options.logger.warn('a snapshot transfer failed', { ...this.#logFields(transfer.to), reason });
+    this.#options.raft.onSnapshotFailed(transfer.to);
+  }
+
+  #logFields(to: ReplicaId): Readonly<Record<string, number>> {
+    return { peer: nodeOf(to), group: this.#options.group };
+  }
+
+  #setPhase(transfer: Transfer, phase: Phase): void {
+    this.#options.snapshotTraffic.streams += (occupiesStream(phase) ? 1 : 0) - (occupiesStream(transfer.phase) ? 1 : 0);
+    transfer.phase = phase;
+  }
+
+  #end(transfer: Transfer): void {
+    this.#setPhase(transfer, 'queued');
+    this.#transfers.delete(transfer.to);
+    this.#unpin(transfer);
+  }
+
+  #unpin(transfer: Transfer): void {
+    if (transfer.snapshot !== null) this.#options.files.unpin(transfer.snapshot.id);
+    transfer.snapshot = null;
+  }
+}
+
+function occupiesStream(phase: Phase): boolean {
+  return phase === 'offered' || phase === 'sending';
+}

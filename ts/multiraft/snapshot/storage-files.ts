@@ -1,0 +1,95 @@
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
+import type { SnapshotStore } from '../../storage/index.js';
+import type { RequestTags } from '../request-tags.js';
+import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from './files.js';
+
+/** Implements `SnapshotFiles` on the storage engine, whose responses arrive by request tag. */
+export class StorageSnapshotFiles implements SnapshotFiles {
+  readonly #store: SnapshotStore;
+  readonly #group: number;
+  readonly #tags: RequestTags;
+
+  constructor(store: SnapshotStore, group: number, tags: RequestTags) {
+    this.#store = store;
+    this.#group = group;
+    this.#tags = tags;
+  }
+
+  latest(): SnapshotInfo | null {
+    return this.#store.latest(this.#group);
+  }
+
+  pin(id: string): void {
+    this.#store.retain(id);
+  }
+
+  unpin(id: string): void {
+    this.#store.release(id);
+  }
+
+  create(done: Callback<SnapshotInfo>): void {
+    this.#store.create(
+      this.#group,
+      this.#register(done, () => this.#requireLatest()),
+    );
+  }
+
+  openStream(done: Callback<number>, { cut, group } = { cut: 0, group: this.#group }): void {
+    this.#store.openStream(group, cut, this.#register(done, readU32));
+  }
+
+  readStream(stream: number, done: Callback<Uint8Array>): void {
+    this.#store.readStream(
+      stream,
+      this.#register(done, (bytes) => bytes.slice()),
+    );
+  }
+
+  closeStream(stream: number): void {
+    this.#store.closeStream(stream);
+  }
+
+  read(id: string, chunk: number, done: Callback<Uint8Array>): void {
+    this.#store.readChunk(
+      id,
+      chunk,
+      this.#register(done, (bytes) => bytes.slice()),
+    );
+  }
+
+  receive(offered: OfferedSnapshot, done: Callback<number>): void {
+    this.#store.beginReceive(this.#group, offered, this.#register(done, readU32));
+  }
+
+  receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
+    this.#store.receiveChunk(this.#group, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
+  }
+
+  install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
+    const tag = this.#register(done, () => true as const);
+    this.#store.install(this.#group, index, term, tag, { index, bytes: conf });
+  }
+
+  #requireLatest(): SnapshotInfo {
+    const latest = this.latest();
+    if (latest === null) throw new Error('the storage engine created a snapshot but does not list it');
+    return latest;
+  }
+
+  /**
+   * Returns a request tag whose response calls `done`.
+   * @param decode - Converts the response bytes, which are valid only during the call.
+   */
+  #register<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
+    return this.#tags.register((status, buffer, start, end) => {
+      const bytes = buffer.subarray(start, end);
+      if (status === 0) done(null, decode(bytes));
+      else done(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
+    });
+  }
+}
+
+function readU32(bytes: Uint8Array): number {
+  return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
+}

@@ -1,0 +1,152 @@
+import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
+import type { MoveCandidates } from './move-candidates.js';
+import type { TargetPlacement } from './target-placement.js';
+
+/** A resource that the planner spreads evenly over nodes: replicas or leaderships. */
+export interface BalancedResource {
+  countOn(node: CandidateNode): number;
+  candidatesOn(node: CandidateNode): MoveCandidates;
+  canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
+  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
+  /** Starts a breadth-first search. Within one search, each destination node needs to be visited only once. */
+  startSearch(): MoveSearch;
+}
+
+/** Calls `visit` for the possible moves from a node, until it returns true. Returns whether it did. */
+export type MoveSearch = (from: CandidateNode, visit: MoveVisitor) => boolean;
+export type MoveVisitor = (target: TargetPlacement, to: CandidateNode) => boolean;
+
+/** One move in a chain of moves. */
+interface Hop {
+  readonly target: TargetPlacement;
+  readonly from: CandidateNode;
+  readonly to: CandidateNode;
+}
+
+/**
+ * The hop by which the search reached each node, by node index. Undefined if the node is unvisited, and null if it is
+ * the start of the search or is excluded from it.
+ */
+type HopsByNode = (Hop | null | undefined)[];
+
+// Balancing uses chains of moves (augmenting paths), in which each node gives one unit to the next.
+// Claim:   the counts become as even as the machine, zone and pin constraints allow.
+// Why:     any valid node set of a shard can be turned into any other by replacing one node at a time, with every
+//          intermediate set also valid. The count vectors therefore form an M-convex set (Murota, Discrete Convex
+//          Analysis, 2003). In such a set, a layout is optimal if no chain leads from a node to one whose count is
+//          lower by at least two.
+// Assumes: each chain is a shortest one. A longer chain could contain two moves of one shard that are invalid together.
+//          Reusing a chain is safe, because it makes no other chain shorter.
+// Tested:  plan.test.ts, against all layouts of small clusters.
+/** Balances the resource over the healthy nodes with few moves. */
+export function balance({ all, healthy }: CandidateNodes, resource: BalancedResource): void {
+  const subsets = [healthy];
+  for (let subset = subsets.pop(); subset !== undefined; subset = subsets.pop()) {
+    const overloaded = balanceSubset(subset, resource, all.length);
+    if (overloaded.size === 0) continue;
+    const isOverloaded = (node: CandidateNode): boolean => overloaded.has(node);
+    subsets.push(
+      subset.filter(isOverloaded),
+      subset.filter((node) => !isOverloaded(node)),
+    );
+  }
+}
+
+/**
+ * Balances `subset` toward its mean. Returns the overloaded nodes that cannot move anything to the other nodes. The
+ * caller then balances the two parts separately.
+ */
+function balanceSubset(
+  subset: readonly CandidateNode[],
+  resource: BalancedResource,
+  nodeCount: number,
+): ReadonlySet<CandidateNode> {
+  let sum = 0;
+  for (const node of subset) sum += resource.countOn(node);
+  const mean = Math.floor(sum / subset.length);
+  const overloaded = fillToLevel(subset, mean, resource, nodeCount);
+  return overloaded.size > 0 ? overloaded : fillToLevel(subset, mean + 1, resource, nodeCount);
+}
+
+/**
+ * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. Nodes at
+ * `level + 1` give last, so they keep their extra unit if the other nodes have enough surplus.
+ *
+ * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, with all
+ *   nodes reachable from them. Those are at or above `level`, and all others are at or below it.
+ */
+function fillToLevel(
+  subset: readonly CandidateNode[],
+  level: number,
+  resource: BalancedResource,
+  nodeCount: number,
+): ReadonlySet<CandidateNode> {
+  let deficit = 0;
+  const hops: HopsByNode = new Array(nodeCount).fill(null);
+  for (const node of subset) {
+    deficit += Math.max(0, level - resource.countOn(node));
+    hops[node.index] = undefined;
+  }
+  const stuck = new Set<CandidateNode>();
+  for (const threshold of [level + 1, level]) {
+    for (const node of subset) {
+      while (deficit > 0 && resource.countOn(node) > threshold && !stuck.has(node)) {
+        const reached = findReachable(node, level, resource, hops);
+        const last = reached.at(-1) ?? node;
+        const moveCount = Math.min(deficit, resource.countOn(node) - threshold, level - resource.countOn(last));
+        if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, resource);
+        for (const reachedNode of reached) {
+          hops[reachedNode.index] = moveCount > 0 ? undefined : null;
+          if (moveCount <= 0) stuck.add(reachedNode);
+        }
+      }
+    }
+  }
+  return deficit > 0 ? stuck : new Set();
+}
+
+/**
+ * Returns the nodes that a chain of moves can reach from `start`, in breadth-first order. Stops at the first node below
+ * `level`.
+ */
+function findReachable(
+  start: CandidateNode,
+  level: number,
+  resource: BalancedResource,
+  hops: HopsByNode,
+): readonly CandidateNode[] {
+  const reached = [start];
+  const searchFrom = resource.startSearch();
+  hops[start.index] = null;
+  for (const from of reached) {
+    const found = searchFrom(from, (target, to) => {
+      if (hops[to.index] !== undefined) return false;
+      hops[to.index] = { target, from, to };
+      reached.push(to);
+      return resource.countOn(to) < level;
+    });
+    if (found) break;
+  }
+  return reached;
+}
+
+function chainTo(last: CandidateNode, hops: HopsByNode): Hop[] {
+  const chain: Hop[] = [];
+  for (let hop = hops[last.index]; hop; hop = hops[hop.from.index]) chain.push(hop);
+  return chain;
+}
+
+/** Applies the chain up to `moveCount` times, while every hop has a shard to move. Returns the number of times. */
+function moveAlongChain(initialChain: readonly Hop[], moveCount: number, resource: BalancedResource): number {
+  let chain = initialChain;
+  for (let moved = 1; ; moved++) {
+    for (const { target, from, to } of chain) resource.move(target, from, to);
+    if (moved === moveCount) return moved;
+    const next = chain.flatMap(({ from, to }) => {
+      const target = resource.candidatesOn(from).find((candidate) => resource.canMove(candidate, from, to));
+      return target === undefined ? [] : [{ target, from, to }];
+    });
+    if (next.length < chain.length) return moved;
+    chain = next;
+  }
+}

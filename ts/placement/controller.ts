@@ -1,0 +1,412 @@
+import { EraftError } from '../base/errors.js';
+import type { Logger } from '../base/logger.js';
+import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
+import { confStateOf, type GroupConf } from '../proto/group-conf.js';
+import type { AutoSplitRequest, Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
+import { areSameNodes } from '../proto/placement.js';
+import { effectiveSplitLimits } from '../proto/splitting.js';
+import { LayoutHistory } from './layout-history.js';
+import { MoveScheduler } from './move-scheduler.js';
+import { PlacementOverrides } from './overrides.js';
+import type { PlanNode } from './plan-input.js';
+import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
+import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rules.js';
+import type { SystemKeys } from './system-keys.js';
+
+export interface PlacementControllerDeps {
+  readonly shardMap: ShardMapCache;
+  readonly systemKeys: SystemKeys;
+  /** The id of the meta group, which all nodes belong to and which stores the system keys. */
+  readonly metaGroup: number;
+  /** Returns the configuration of the meta group. */
+  readonly conf: () => GroupConf;
+  /** A split is rejected if it would give a node more shards than this. */
+  readonly shardsPerNodeMax: number;
+  /** Returns whether the key space has ever been split. */
+  readonly isSharded: () => boolean;
+  /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
+  readonly isLeader: () => boolean;
+  readonly nodes: () => readonly PlanNode[];
+  /** Sends a placement command to the leader of the group that it names. */
+  readonly sendCommand: (command: ControlMessage) => void;
+  /** Requests a call to `tick` soon. */
+  readonly scheduleTick: () => void;
+  readonly logger: Pick<Logger, 'info' | 'warn'>;
+}
+
+const DEFAULT_REPLICATION_FACTOR = 3;
+const RECONCILE_INTERVAL_MS = 200;
+const RESEND_INTERVAL_MS = 1_000;
+const PENDING_REQUESTS_MAX = 256;
+
+interface PendingRequest {
+  readonly request: PlacementRequest;
+  readonly isCallerWaiting: () => boolean;
+  readonly done: (outcome: EraftError | Configuration) => void;
+  /** For a split, the group id that was allocated for the child. Zero until then. */
+  childGroup: number;
+}
+
+/**
+ * Decides which nodes hold and lead each shard. It runs on the meta group's leader.
+ *
+ * SAFETY: a controller can be replaced at any moment.
+ * Claim:   any operation that a controller starts is either completed by the next controller or has no effect.
+ * Why:     the controller keeps no essential state in memory. The desired state is in system keys, shard leaders report
+ *          the actual state, and the controller repeatedly sends commands for the difference. A command to move a shard
+ *          names the configuration that it was planned for, so a delayed one from an earlier controller is rejected.
+ *          Group ids are never allocated twice.
+ * Tested:  test/kv/placement.test.ts
+ */
+export class PlacementController {
+  readonly #deps: PlacementControllerDeps;
+  readonly #history: LayoutHistory;
+  readonly #overrides: PlacementOverrides;
+  readonly #moves: MoveScheduler;
+  #pendingRequests: PendingRequest[] = [];
+  #state: 'idle' | 'loading' | 'ready' = 'idle';
+  #busy = false;
+  #lastReconcileAt = Number.NEGATIVE_INFINITY;
+  /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
+  #reconciledVersion = -1;
+  /** The inputs and time of the last plan, and whether it needed no commands. */
+  #lastPlan = { state: '', at: Number.NEGATIVE_INFINITY, converged: false };
+
+  constructor(deps: PlacementControllerDeps) {
+    this.#deps = deps;
+    this.#history = new LayoutHistory(deps.systemKeys, deps.logger);
+    this.#overrides = new PlacementOverrides(deps.systemKeys);
+    this.#moves = new MoveScheduler(this.#overrides);
+  }
+
+  /**
+   * The number of replicas for unpinned shards. If the first split was automatic, the default is at least the number of
+   * voters, so that the split does not reduce redundancy.
+   */
+  get replicationFactor(): number {
+    const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'hand';
+    return (
+      this.#overrides.replicationFactor ??
+      Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.conf()).voters.length)
+    );
+  }
+
+  /** The current shard layout, as known to this node. */
+  get currentLayout(): Configuration {
+    const { shards } = this.#deps.shardMap;
+    const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
+    return { number: this.#history.latestNumber, shards: infos };
+  }
+
+  /**
+   * Queues a request. `done` is called once the request has taken effect or has failed.
+   *
+   * @param isCallerWaiting - Returns false if the caller has gone, in which case the request is dropped.
+   */
+  submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: PendingRequest['done']): void {
+    if (this.#pendingRequests.length >= PENDING_REQUESTS_MAX) {
+      done(
+        new EraftError(
+          'ERAFT_OVERLOADED',
+          `too many pending shard requests (limit ${PENDING_REQUESTS_MAX}). Retry later`,
+        ),
+      );
+      return;
+    }
+    this.#pendingRequests.push({ request, isCallerWaiting, done, childGroup: 0 });
+    this.#reconciledVersion = -1;
+    this.#deps.scheduleTick();
+  }
+
+  /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo it. */
+  #cancelSuperseded(newer: PendingRequest, shard: number): void {
+    const isSuperseded = ({ request }: PendingRequest): boolean =>
+      'shard' in request && request.shard === shard && supersedes(newer.request, request);
+    const superseded = this.#pendingRequests.slice(0, this.#pendingRequests.indexOf(newer)).filter(isSuperseded);
+    this.#pendingRequests = this.#pendingRequests.filter((pending) => !superseded.includes(pending));
+    const reason = `superseded by a later request for the nodes or leader of shard ${shard}`;
+    for (const { done } of superseded) done(new EraftError('ERAFT_BAD_REQUEST', reason));
+  }
+
+  /** Whether any request is pending. If so, `tick` should be called in every turn. */
+  get hasPendingRequests(): boolean {
+    return this.#pendingRequests.length > 0;
+  }
+
+  /** Fails all pending requests. Called when another node becomes the leader, so that callers retry there. */
+  failAll(createError: () => EraftError): void {
+    for (const { done } of this.#pendingRequests.splice(0)) done(createError());
+  }
+
+  /**
+   * Returns whether a shard has a voter or learner on `node`, or true if that is unknown. Returns false before the
+   * first split, because the only shard then follows the node membership.
+   */
+  isNodeInUse(node: number): boolean {
+    if (!this.#deps.isLeader()) return true; // Only the leader can be sure.
+    if (!this.#isSharded) return false;
+    if (this.#state !== 'ready' || !this.#deps.shardMap.isComplete) return true;
+    return this.#deps.shardMap.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
+  }
+
+  /** Reconciles periodically, and immediately if a request is new or is pending while the shard map changes. */
+  tick(currentLayout: number): void {
+    if (!this.#deps.isLeader()) {
+      this.#state = 'idle';
+      this.#moves.cancelAll();
+      return;
+    }
+    const { version } = this.#deps.shardMap;
+    const isUrgent = this.hasPendingRequests && version !== this.#reconciledVersion;
+    if (this.#busy || (!isUrgent && currentLayout - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
+    this.#lastReconcileAt = currentLayout;
+    this.#reconciledVersion = version;
+    this.#busy = true;
+    this.#reconcile(currentLayout)
+      .catch((error: unknown) => this.#deps.logger.warn('shard placement failed and will be retried', { error }))
+      .finally(() => {
+        this.#busy = false;
+        if (this.hasPendingRequests) this.#deps.scheduleTick();
+      });
+  }
+
+  get #isSharded(): boolean {
+    return this.#deps.isSharded();
+  }
+
+  async #reconcile(currentLayout: number): Promise<void> {
+    if (this.#isSharded && (this.#state !== 'ready' || this.#overrides.needsReload)) await this.#load();
+    if (this.#isSharded && !this.#deps.shardMap.isComplete) return;
+    for (const pending of [...this.#pendingRequests]) await this.#processRequest(pending);
+    if (!this.#isSharded || !this.#deps.shardMap.isComplete) return;
+    await this.#removeObsoleteOverrides();
+    if (currentLayout - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
+    // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
+    const state = JSON.stringify([
+      this.#deps.shardMap.version,
+      this.#overrides,
+      this.replicationFactor,
+      this.#deps.nodes(),
+    ]);
+    if (
+      state === this.#lastPlan.state &&
+      (this.#lastPlan.converged || currentLayout - this.#lastPlan.at < RESEND_INTERVAL_MS)
+    )
+      return;
+    this.#lastPlan = { state, at: currentLayout, converged: false };
+    const converged = this.#sendPlacementCommands(currentLayout);
+    await this.#history.record(this.currentLayout.shards);
+    this.#lastPlan = { state, at: currentLayout, converged };
+  }
+
+  async #load(): Promise<void> {
+    this.#state = 'loading';
+    await this.#history.load();
+    this.#restoreDescriptors();
+    await this.#overrides.load();
+    this.#state = 'ready';
+  }
+
+  /**
+   * Seeds the shard map from the last recorded layout. This covers shards that have sent no descriptor since this node
+   * started, for example because all their nodes are down.
+   */
+  #restoreDescriptors(): void {
+    for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
+      const defaults = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
+      this.#deps.shardMap.merge({
+        group,
+        start: base64ToLatin1Key(start),
+        end: base64ToLatin1Key(end),
+        nodes,
+        learners,
+        origin,
+        ...defaults,
+      });
+    }
+  }
+
+  async #processRequest(pending: PendingRequest): Promise<void> {
+    const { isCallerWaiting, done } = pending;
+    if (!this.#pendingRequests.includes(pending)) return;
+    let outcome: EraftError | Configuration | null = null;
+    try {
+      if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
+      else this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      outcome = error;
+    }
+    if (outcome === null || !this.#pendingRequests.includes(pending)) return; // The request may have been failed during the await.
+    this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
+    done(outcome);
+  }
+
+  /**
+   * Returns the response once the request has taken effect, and null while it is still in progress.
+   *
+   * @throws {@link EraftError} if the request cannot succeed.
+   */
+  async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
+    const { request } = pending;
+    if (request.type !== 'shards' || request.at === undefined) {
+      if (!(await this.#advanceRequest(pending))) return null;
+      // Record the layout first, so that the response carries its number.
+      if (request.type !== 'shards' && this.#isSharded) await this.#history.record(this.currentLayout.shards);
+      return this.currentLayout;
+    }
+    const found = this.#isSharded ? await this.#history.read(request.at) : null;
+    if (found !== null) return found;
+    throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} does not exist or is no longer retained`);
+  }
+
+  /** Performs the next step of a request. Returns true once the request has taken effect. */
+  async #advanceRequest(pending: PendingRequest): Promise<boolean> {
+    const { request } = pending;
+    if (request.type === 'shards') return true;
+    if (request.type === 'split') return await this.#split(pending, base64ToLatin1Key(request.key));
+    if (this.#overrides.needsReload) return false;
+    if (request.type === 'outgrown') return await this.#autoSplit(pending, request);
+    if (request.type === 'replicas') {
+      this.#assertSharded();
+      await this.#overrides.setReplicationFactor(request.count);
+      return true;
+    }
+    const shard = this.#deps.shardMap.shards.find(({ group }) => group === request.shard);
+    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
+    if (request.type !== 'release') this.#assertValidTargets(request, shard);
+    this.#cancelSuperseded(pending, request.shard);
+    if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
+    if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
+    await this.#overrides.clearShard(request.shard);
+    if (shard.learners.length > 0) this.#moves.cancel(request.shard); // Abort the move, whose target node may be dead.
+    return true;
+  }
+
+  /**
+   * Removes pins that name a removed node, and leader preferences for a node that no longer has a replica of the shard.
+   */
+  async #removeObsoleteOverrides(): Promise<void> {
+    const members = new Set(this.#deps.nodes().map(({ id }) => id));
+    await this.#overrides.pinnedNodes.removeWhere((_, nodes) => !nodes.every((id) => members.has(id)));
+    await this.#overrides.preferredLeaders.removeWhere(
+      (group, node) => !this.#deps.shardMap.nodesOf(group).includes(node),
+    );
+  }
+
+  /** @throws {@link EraftError} if the request names an unknown node, or a leader that has no replica of the shard. */
+  #assertValidTargets(
+    request: PlacementRequest & { readonly type: 'move' | 'lead' },
+    { group, nodes }: ShardDescriptor,
+  ): void {
+    const targets = request.type === 'move' ? request.nodes : [request.node];
+    const unknownNodes = targets.filter((id) => !this.#deps.nodes().some((node) => node.id === id));
+    if (unknownNodes.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknownNodes.join(', ')}`);
+    this.#assertSharded();
+    if (request.type === 'move' || nodes.includes(request.node)) return;
+    const reason = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${reason}`);
+  }
+
+  /** @throws {@link EraftError} if the key space has never been split. */
+  #assertSharded(): void {
+    if (this.#isSharded) return;
+    const advice = 'Its replicas are on the voting nodes; use eraft node voters or eraft node lead instead';
+    throw new EraftError(
+      'ERAFT_BAD_REQUEST',
+      `the store has only one shard, because it has never been split. ${advice}`,
+    );
+  }
+
+  /**
+   * Advances a shard's request for an automatic split, and returns true once it is complete. A request without a key
+   * only checks that a split would be allowed.
+   *
+   * @throws {@link EraftError} if the shard must not be split automatically.
+   */
+  async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
+    const { shardMap, conf, nodes, shardsPerNodeMax } = this.#deps;
+    const key = base64ToLatin1Key(request.key);
+    const shard = shardMap.shardOf(key || base64ToLatin1Key(request.start));
+    if (shard === undefined) return false;
+    if (key !== '' && shard.start === key) return true;
+    // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
+    if (this.#pendingRequests.find((other) => other.request.type === 'outgrown') !== pending) return false;
+    const { shards } = shardMap;
+    const limits = effectiveSplitLimits(conf().splitLimits);
+    const context = {
+      shards,
+      limits,
+      members: confStateOf(conf()),
+      nodes: nodes(),
+      replicationFactor: this.replicationFactor,
+      overrides: this.#overrides,
+    };
+    const reason = checkAutoSplit(request, shard, context) || checkShardLimit(shard, shards, shardsPerNodeMax);
+    if (reason !== '') throw new EraftError('ERAFT_BAD_REQUEST', reason);
+    return key === '' || (await this.#split(pending, key, request));
+  }
+
+  /**
+   * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
+   * leader. The first split of a cluster starts by moving all user keys out of the meta group.
+   */
+  async #split(pending: PendingRequest, key: string, cause?: AutoSplitRequest): Promise<boolean> {
+    const { shardMap, metaGroup, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
+    const splitOrigin = (from: number) =>
+      cause && { end: base64ToLatin1Key(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
+    if (!this.#isSharded) {
+      sendCommand({ type: 'split', group: metaGroup, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroup) });
+      return false;
+    }
+    const shard = shardMap.shardOf(key);
+    if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
+    const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
+    if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
+    if (pending.childGroup === 0) pending.childGroup = FIRST_SHARD + (await systemKeys.incrementCounter('groups'));
+    sendCommand({ type: 'split', group: shard.group, id: pending.childGroup, key, ...splitOrigin(shard.group) });
+    return false;
+  }
+
+  async #pinShard({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
+    const targetNodes = [...new Set(to)].sort((a, b) => a - b);
+    if (await this.#overrides.pinnedNodes.set(group, targetNodes)) this.#moves.cancel(group);
+    return learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === 0 || nodes.includes(leader));
+  }
+
+  async #setPreferredLeader({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
+    await this.#overrides.preferredLeaders.set(group, node);
+    return leader === node;
+  }
+
+  /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
+  #sendPlacementCommands(now: number): boolean {
+    const commands = this.#moves.nextCommands(
+      this.#deps.nodes(),
+      this.#deps.shardMap.shards,
+      this.replicationFactor,
+      now,
+    );
+    for (const command of commands) this.#deps.sendCommand(command);
+    return commands.length === 0;
+  }
+
+  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
+    const targetNodes = this.#overrides.pinnedNodes.get(group);
+    return {
+      shard: group,
+      start: Buffer.from(start, 'latin1').toString('base64'),
+      end: Buffer.from(end, 'latin1').toString('base64'),
+      ...{ nodes, learners, leader, bytes, origin, pinned: targetNodes !== undefined },
+      wanted: targetNodes ?? [],
+      wantedLeader: this.#overrides.preferredLeaders.get(group),
+    };
+  }
+}
+
+/** Returns whether `later` conflicts with `earlier`. Both requests must concern the same shard. */
+function supersedes(later: PlacementRequest, earlier: PlacementRequest): boolean {
+  if (later.type === 'release') return earlier.type !== 'release';
+  if (later.type === 'move') return earlier.type === 'move' && !areSameNodes(earlier.nodes, later.nodes);
+  return later.type === 'lead' && earlier.type === 'lead' && earlier.node !== later.node;
+}

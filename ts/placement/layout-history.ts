@@ -1,0 +1,128 @@
+import type { Logger } from '../base/logger.js';
+import type { Configuration, ShardInfo } from '../proto/placement.js';
+import type { SystemCommand } from '../proto/system-frames.js';
+import { type SystemKeys, zeroPad } from './system-keys.js';
+
+const LAYOUT_PREFIX = 'config/';
+const SHARD_PREFIX = 'shard/';
+/** The number of layouts that are retained. */
+const LAYOUTS_KEPT = 1_000;
+/** The maximum number of changed shards in one write. Further changes go into the next layout. */
+const SHARDS_PER_WRITE_MAX = 2_000;
+/**
+ * The maximum number of obsolete versions that are deleted when a shard changes. A change adds only one, so they do not
+ * accumulate.
+ */
+const PRUNED_PER_CHANGE_MAX = 2;
+
+/** The stored versions of one shard. */
+interface ShardVersions {
+  /** The numbers of the layouts in which a stored version was written, in ascending order. */
+  readonly layoutNumbers: readonly number[];
+  readonly latestJson: string;
+}
+
+/**
+ * The numbered history of the cluster's shard layouts, which users see as configurations. It is stored in system keys,
+ * with one key for each shard and each layout in which that shard changed.
+ */
+export class LayoutHistory {
+  readonly #systemKeys: SystemKeys;
+  readonly #logger: Pick<Logger, 'info'> | undefined;
+  readonly #shards = new Map<number, ShardVersions>();
+  #latestNumber = 0;
+
+  constructor(systemKeys: SystemKeys, logger?: Pick<Logger, 'info'>) {
+    this.#logger = logger;
+    this.#systemKeys = systemKeys;
+  }
+
+  get latestNumber(): number {
+    return this.#latestNumber;
+  }
+
+  /** The shards of the latest layout, in no particular order. */
+  get shards(): readonly ShardInfo[] {
+    return [...this.#shards.values()].map(({ latestJson }) => JSON.parse(latestJson) as ShardInfo);
+  }
+
+  async load(): Promise<void> {
+    this.#shards.clear();
+    const [last] = (await this.#systemKeys.scan(LAYOUT_PREFIX, 1, true)).keys();
+    this.#latestNumber = last === undefined ? 0 : Number(last.slice(LAYOUT_PREFIX.length));
+    for (const [shard, latestNumber, latestJson] of await this.#scanVersions()) {
+      this.#shards.set(shard, { layoutNumbers: [...this.#layoutNumbersOf(shard), latestNumber], latestJson });
+    }
+  }
+
+  /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
+  async read(latestNumber: number): Promise<Configuration | null> {
+    if (latestNumber < 1 || latestNumber > this.#latestNumber || latestNumber <= this.#latestNumber - LAYOUTS_KEPT)
+      return null;
+    const found = new Map<number, string>();
+    for (const [shard, changedIn, json] of await this.#scanVersions())
+      if (changedIn <= latestNumber) found.set(shard, json);
+    const start = ({ start: key }: ShardInfo): Buffer => Buffer.from(key, 'base64');
+    const shards = [...found.values()].map((json) => JSON.parse(json) as ShardInfo);
+    return { number: latestNumber, shards: shards.sort((a, b) => Buffer.compare(start(a), start(b))) };
+  }
+
+  /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
+  async record(shards: readonly ShardInfo[]): Promise<void> {
+    const serialized = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
+    const changed = serialized
+      .filter(([shard, json]) => this.#shards.get(shard)?.latestJson !== json)
+      .slice(0, SHARDS_PER_WRITE_MAX);
+    if (changed.length === 0) return;
+    const latestNumber = this.#latestNumber + 1;
+    const layoutKey = LAYOUT_PREFIX + zeroPad(latestNumber);
+    const commands: SystemCommand[] = [
+      { put: layoutKey, value: '' },
+      { delete: LAYOUT_PREFIX + zeroPad(latestNumber - LAYOUTS_KEPT) },
+    ];
+    const updated = new Map<number, ShardVersions>();
+    for (const [shard, latestJson] of changed) {
+      const layoutNumbers = [...this.#layoutNumbersOf(shard), latestNumber];
+      // A version is obsolete if the next version already covers the oldest retained layout.
+      const isObsolete = (_: number, i: number): boolean =>
+        (layoutNumbers[i + 1] ?? latestNumber + 1) <= latestNumber - LAYOUTS_KEPT + 1;
+      const obsolete = layoutNumbers.filter(isObsolete).slice(0, PRUNED_PER_CHANGE_MAX);
+      commands.push({ put: shardVersionKey(shard, latestNumber), value: latestJson });
+      commands.push(...obsolete.map((old) => ({ delete: shardVersionKey(shard, old) })));
+      updated.set(shard, { layoutNumbers: layoutNumbers.slice(obsolete.length), latestJson });
+    }
+    if (!(await this.#systemKeys.write(commands, layoutKey))) {
+      await this.load(); // Another controller has written this layout number.
+      return;
+    }
+    this.#latestNumber = latestNumber;
+    for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
+      const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
+      this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
+        configuration: latestNumber,
+        shard,
+        nodes,
+        learners,
+        ...(!this.#shards.has(shard) && { event: 'shard-split', ...origin }),
+      });
+    }
+    for (const [shard, versions] of updated) this.#shards.set(shard, versions);
+  }
+
+  #layoutNumbersOf(shard: number): readonly number[] {
+    return this.#shards.get(shard)?.layoutNumbers ?? [];
+  }
+
+  /** Returns all stored versions, ordered by shard and then by layout number. */
+  async #scanVersions(): Promise<readonly (readonly [shard: number, number: number, text: string])[]> {
+    const stored = [...(await this.#systemKeys.scan(SHARD_PREFIX))];
+    return stored.map(([key, json]) => {
+      const [, shard, latestNumber] = key.split('/');
+      return [Number(shard), Number(latestNumber), json];
+    });
+  }
+}
+
+function shardVersionKey(shard: number, number: number): string {
+  return `${SHARD_PREFIX}${String(shard).padStart(10, '0')}/${zeroPad(number)}`;
+}

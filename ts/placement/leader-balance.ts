@@ -1,0 +1,46 @@
+import type { BalancedResource, MoveSearch } from './balance.js';
+import type { CandidateNode } from './candidate-nodes.js';
+import { type MoveCandidates, MoveCandidatesByNode } from './move-candidates.js';
+import type { TargetPlacement } from './target-placement.js';
+
+/** Leaderships as a resource for `balance`. A shard's leadership may move to any of its `leaderCandidates`. */
+export class LeaderBalance implements BalancedResource {
+  readonly #candidates = new MoveCandidatesByNode();
+
+  constructor(targets: readonly TargetPlacement[]) {
+    // Candidates that are added last move first, so add shards whose leader changes anyway last.
+    for (const leaderChanges of [false, true]) {
+      for (const target of targets) {
+        const { leader, shard } = target;
+        if (leader !== null && (leader.id !== shard.leader) === leaderChanges)
+          this.#candidates.forNode(leader).add(target);
+      }
+    }
+  }
+
+  countOn(node: CandidateNode): number {
+    return node.leaderCount;
+  }
+
+  candidatesOn(node: CandidateNode): MoveCandidates {
+    return this.#candidates.forNode(node);
+  }
+
+  canMove(target: TargetPlacement, _from: CandidateNode, to: CandidateNode): boolean {
+    return target.leaderCandidates.includes(to);
+  }
+
+  startSearch(): MoveSearch {
+    return (from, visit) => {
+      for (const target of this.#candidates.forNode(from))
+        if (target.leaderCandidates.some((candidate) => visit(target, candidate))) return true;
+      return false;
+    };
+  }
+
+  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
+    target.setLeader(to);
+    this.#candidates.forNode(from).remove(target);
+    this.#candidates.forNode(to).add(target);
+  }
+}

@@ -1,0 +1,38 @@
+import type { ShardDescriptor } from '../proto/control-messages.js';
+
+/**
+ * Merges two descriptors of the same shard.
+ *
+ * Each group of fields has its own order: the leader and members by term and then configuration index, the size by log
+ * index, and the end key only decreases. The merge is therefore commutative and idempotent, and nodes converge
+ * regardless of message order or duplicates.
+ */
+export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardDescriptor {
+  // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
+  // configuration indexes are comparable only within one leader's term.
+  const { nodes, learners, confIndex, term, leader, hasSteppedDown } = isNewer(b, a) ? b : a;
+  const { index, bytes } = b.index > a.index ? b : a;
+  const origin = a.origin ?? b.origin;
+  return {
+    ...{ group: a.group, start: a.start, end: minEndKey(a.end, b.end), system: a.system || b.system },
+    ...{
+      nodes,
+      learners,
+      confIndex,
+      leader,
+      term,
+      hasSteppedDown: hasSteppedDown || (a.term === b.term && (a.hasSteppedDown || b.hasSteppedDown)),
+    },
+    ...{ bytes, index, ...(origin && { origin }) },
+  };
+}
+
+function isNewer(a: ShardDescriptor, b: ShardDescriptor): boolean {
+  return a.term === b.term ? a.confIndex > b.confIndex : a.term > b.term;
+}
+
+/** Returns the smaller of two end keys. '' means unbounded. */
+function minEndKey(a: string, b: string): string {
+  if (a === '' || b === '') return a || b;
+  return a < b ? a : b;
+}

@@ -1,0 +1,96 @@
+// Turns a plan into placement commands. Only a few shards move at a time, and a started move runs to completion.
+
+import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
+import { areSameNodes } from '../proto/placement.js';
+import type { PlacementOverrides } from './overrides.js';
+import { planPlacement } from './plan.js';
+import type { PlanNode } from './plan-input.js';
+
+const CONCURRENT_MOVES_MAX = 2;
+/** A move that takes longer than this, such as one to a full disk, no longer counts toward the concurrency limit. */
+const STALLED_MOVE_MS = 600_000;
+
+interface Move {
+  readonly to: readonly number[];
+  readonly startedAt: number;
+}
+
+export class MoveScheduler {
+  readonly #overrides: PlacementOverrides;
+  /** The moves in progress, by group. They continue even if a later plan would prefer other nodes. */
+  readonly #activeMoves = new Map<number, Move>();
+
+  constructor(overrides: PlacementOverrides) {
+    this.#overrides = overrides;
+  }
+
+  cancel(group: number): void {
+    this.#activeMoves.delete(group);
+  }
+
+  cancelAll(): void {
+    this.#activeMoves.clear();
+  }
+
+  /** Returns the commands to send to shard leaders now. Empty if the placement matches the plan. */
+  nextCommands(
+    nodes: readonly PlanNode[],
+    shards: readonly ShardDescriptor[],
+    replicationFactor: number,
+    nowMs: number,
+  ): ControlMessage[] {
+    this.#removeFinished(nodes, shards);
+    const planShards = shards.map(({ group, nodes: currentNodes, leader }) => {
+      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
+      return {
+        group,
+        nodes: currentNodes,
+        leader,
+        pinned,
+        preferredLeader: this.#overrides.preferredLeaders.get(group),
+      };
+    });
+    const { placements, leaders } = planPlacement(nodes, planShards, replicationFactor);
+    this.#startMoves(placements, nodes, shards, nowMs);
+    const commands: ControlMessage[] = [];
+    for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
+      // Learners without an active move are left over from an aborted move. Target the current nodes to remove them.
+      const to = this.#activeMoves.get(group)?.to ?? (learners.length > 0 ? currentNodes : undefined);
+      if (to !== undefined) commands.push({ type: 'place', group, nodes: to, confIndex });
+    }
+    for (const [group, node] of leaders)
+      if (!this.#activeMoves.has(group)) commands.push({ type: 'lead', group, node });
+    return commands;
+  }
+
+  /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
+  #removeFinished(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
+    for (const { group, nodes: currentNodes, learners } of shards) {
+      if (learners.length === 0 && areSameNodes(currentNodes, this.#activeMoves.get(group)?.to ?? []))
+        this.#activeMoves.delete(group);
+    }
+    const isRemaining = (id: number): boolean => nodes.some((node) => node.id === id && node.remainsInCluster);
+    for (const [group, { to }] of this.#activeMoves) if (!to.every(isRemaining)) this.#activeMoves.delete(group);
+  }
+
+  #startMoves(
+    placements: Iterable<readonly [number, readonly number[]]>,
+    nodes: readonly PlanNode[],
+    shards: readonly ShardDescriptor[],
+    nowMs: number,
+  ): void {
+    const allHealthy = (to: readonly number[]): boolean =>
+      nodes.every((node) => node.isHealthy || !to.includes(node.id));
+    const groupsWithLearners = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
+    // A shard without a leader cannot move.
+    const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
+    const isProgressing = (group: number, move: Move): boolean =>
+      groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
+    for (const [group, to] of placements) {
+      const progressing = [...this.#activeMoves].filter(([other, move]) => isProgressing(other, move));
+      const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []); // An active move keeps its start time.
+      if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group)))
+        this.#activeMoves.set(group, { to, startedAt: nowMs });
+    }
+  }
+}

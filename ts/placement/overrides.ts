@@ -1,0 +1,157 @@
+import { EraftError } from '../base/errors.js';
+import type { SystemCommand } from '../proto/system-frames.js';
+import { type SystemKeys, zeroPad } from './system-keys.js';
+
+const REPLICATION_FACTOR_KEY = 'setting/replicas';
+const FENCE_PREFIX = 'edition/';
+const FENCE_KEYS_KEPT = 1_000;
+
+// SAFETY: a write from a deposed controller, or one that timed out, may still be in flight.
+// Claim:   such a write never overwrites a later override.
+// Why:     every write also creates the next numbered fence key, on the condition that the key is absent. Every load
+//          first does the same with an empty write. A delayed write then finds that its fence key exists, and fails.
+// Assumes: no write stays in flight while FENCE_KEYS_KEPT later writes complete.
+// Tested:  test/placement/overrides.test.ts
+class FencedWriter {
+  /** True after a failed write, when the stored keys may differ from the cached values. */
+  needsReload = false;
+  readonly #systemKeys: SystemKeys;
+  #fenceNumber = 0;
+
+  constructor(systemKeys: SystemKeys) {
+    this.#systemKeys = systemKeys;
+  }
+
+  /**
+   * Prevents all earlier in-flight writes, from any node, from taking effect. If that fails, for example on full disks,
+   * `needsReload` is set but reads still work.
+   */
+  async fenceEarlierWrites(): Promise<void> {
+    const [last = '0'] = (await this.#systemKeys.scan(FENCE_PREFIX, 1, true)).values();
+    this.#fenceNumber = Number(last);
+    this.needsReload = false;
+    await this.write([]).catch(() => undefined);
+  }
+
+  scan(prefix: string): ReturnType<SystemKeys['scan']> {
+    return this.#systemKeys.scan(prefix);
+  }
+
+  /** Writes the commands atomically with the next fence key. On failure, sets `needsReload` and rejects. */
+  async write(commands: readonly SystemCommand[]): Promise<void> {
+    const next = this.#fenceNumber + 1;
+    const fenceKey = FENCE_PREFIX + zeroPad(next);
+    const fenceCommands = [
+      { put: fenceKey, value: `${next}` },
+      { delete: FENCE_PREFIX + zeroPad(next - FENCE_KEYS_KEPT) },
+    ];
+    try {
+      if (!(await this.#systemKeys.write([...fenceCommands, ...commands], fenceKey)))
+        throw new EraftError(
+          'ERAFT_UNAVAILABLE',
+          'another node changed the shard placement concurrently. Retry the request',
+        );
+    } catch (error) {
+      this.needsReload = true;
+      throw error;
+    }
+    this.#fenceNumber = next;
+  }
+}
+
+/** One kind of override, stored as one system key per shard and cached in memory. */
+class PerShardOverrides<T> {
+  readonly #systemKeys: FencedWriter;
+  readonly #prefix: string;
+  readonly #byGroup = new Map<number, T>();
+
+  constructor(systemKeys: FencedWriter, prefix: string) {
+    this.#systemKeys = systemKeys;
+    this.#prefix = prefix;
+  }
+
+  async load(): Promise<void> {
+    const stored = await this.#systemKeys.scan(this.#prefix);
+    this.#byGroup.clear();
+    for (const [key, value] of stored)
+      this.#byGroup.set(Number(key.slice(this.#prefix.length)), JSON.parse(value) as T);
+  }
+
+  get(group: number): T | undefined {
+    return this.#byGroup.get(group);
+  }
+
+  /** Stores a shard's override. Returns whether it changed. */
+  async set(group: number, override: T): Promise<boolean> {
+    const json = JSON.stringify(override);
+    if (json === JSON.stringify(this.#byGroup.get(group))) return false;
+    await this.#systemKeys.write([{ put: this.#prefix + group, value: json }]);
+    this.#byGroup.set(group, override);
+    return true;
+  }
+
+  async removeWhere(predicate: (group: number, override: T) => boolean): Promise<void> {
+    const removed = [...this.#byGroup].filter(([group, override]) => predicate(group, override));
+    if (removed.length === 0) return;
+    await this.#systemKeys.write(removed.map(([group]) => ({ delete: this.#prefix + group })));
+    for (const [group] of removed) this.#byGroup.delete(group);
+  }
+
+  toJSON(): unknown {
+    return [...this.#byGroup];
+  }
+}
+
+/**
+ * The placement overrides that operators have set, which every plan must respect. They are stored in system keys, so
+ * they survive a change of controller.
+ */
+export class PlacementOverrides {
+  /** The nodes to which each shard is pinned, in ascending order. */
+  readonly pinnedNodes: PerShardOverrides<readonly number[]>;
+  /** The node that should lead each shard whenever it can. */
+  readonly preferredLeaders: PerShardOverrides<number>;
+  readonly #systemKeys: FencedWriter;
+  #replicationFactor: number | undefined;
+
+  constructor(systemKeys: SystemKeys) {
+    this.#systemKeys = new FencedWriter(systemKeys);
+    this.pinnedNodes = new PerShardOverrides(this.#systemKeys, 'pin/');
+    this.preferredLeaders = new PerShardOverrides(this.#systemKeys, 'leader/');
+  }
+
+  /** The number of replicas for unpinned shards, or undefined if no operator has set it. */
+  get replicationFactor(): number | undefined {
+    return this.#replicationFactor;
+  }
+
+  /** True after a failed write, until the next `load`. */
+  get needsReload(): boolean {
+    return this.#systemKeys.needsReload;
+  }
+
+  async load(): Promise<void> {
+    await this.#systemKeys.fenceEarlierWrites();
+    await this.pinnedNodes.load();
+    await this.preferredLeaders.load();
+    this.#replicationFactor =
+      Number((await this.#systemKeys.scan(REPLICATION_FACTOR_KEY)).get(REPLICATION_FACTOR_KEY)) || undefined;
+  }
+
+  async setReplicationFactor(count: number): Promise<void> {
+    if (this.#replicationFactor !== count)
+      await this.#systemKeys.write([{ put: REPLICATION_FACTOR_KEY, value: `${count}` }]);
+    this.#replicationFactor = count;
+  }
+
+  /** Removes all overrides of a shard. */
+  async clearShard(shard: number): Promise<void> {
+    for (const overrides of [this.pinnedNodes, this.preferredLeaders])
+      await overrides.removeWhere((group) => group === shard);
+  }
+
+  /** Returns a value whose JSON changes only if an override changes. */
+  toJSON(): unknown {
+    return [this.pinnedNodes, this.preferredLeaders, this.#replicationFactor];
+  }
+}

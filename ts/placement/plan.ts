@@ -1,0 +1,70 @@
+// The placement planner: computes which shards should move to other nodes, and which should change leaders.
+//
+// The planner is a pure function of the current nodes and shards, without I/O, clock or randomness, so a new controller
+// arrives at the same plan as its predecessor. controller.ts and move-scheduler.ts carry the plan out. This directory
+// imports only from ts/base and ts/proto.
+//
+// `planPlacement` shows the steps in order. They use:
+// - candidate-nodes.ts: the usable nodes, and the penalty for sharing a machine or zone.
+// - target-placement.ts: the planned nodes and leader of one shard.
+// - balance.ts: the algorithm that balances a resource with few moves.
+// - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
+// - move-candidates.ts: the shards that can be moved off each node.
+
+import { balance } from './balance.js';
+import { CandidateNodes } from './candidate-nodes.js';
+import { LeaderBalance } from './leader-balance.js';
+import type { PlanNode, PlanShard } from './plan-input.js';
+import { ReplicaBalance } from './replica-balance.js';
+import { TargetPlacement } from './target-placement.js';
+
+export interface Plan {
+  /** The complete target node set of each shard that should move, with the most urgent move first. */
+  readonly placements: ReadonlyMap<number, readonly number[]>;
+  /** The new leader of each shard whose leader should change. That node already has a replica and keeps it. */
+  readonly leaders: ReadonlyMap<number, number>;
+}
+
+/**
+ * Plans the nodes and the leader of every shard. Each shard gets `replicationFactor` replicas, or one per node if there
+ * are fewer nodes. The first goal is to spread them over machines and zones. The second is to balance replica and
+ * leader counts with as few moves as possible.
+ *
+ * Only a node that already has a replica can become leader. After the replicas have moved, the next plan may therefore
+ * change leaders, and the plan after that is empty.
+ */
+export function planPlacement(
+  nodes: readonly PlanNode[],
+  shards: readonly PlanShard[],
+  replicationFactor: number,
+): Plan {
+  const candidates = new CandidateNodes(nodes);
+  const targets = [...shards]
+    .sort((a, b) => a.group - b.group)
+    .map((shard) => new TargetPlacement(shard, candidates, replicationFactor));
+  for (const target of targets) target.chooseNodes(candidates);
+  balance(candidates, new ReplicaBalance(targets, candidates, true)); // First, only moves that copy no additional data.
+  balance(candidates, new ReplicaBalance(targets, candidates, false));
+  for (const target of targets) target.chooseLeader();
+  balance(candidates, new LeaderBalance(targets));
+  return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
+}
+
+/** Orders the moves by priority, and then by fewest remaining replicas. */
+function collectMoves(targets: readonly TargetPlacement[]): Plan['placements'] {
+  const moving = targets
+    .filter((target) => target.needsMove)
+    .map((target) => ({ target, priority: target.movePriority }));
+  moving.sort((a, b) => a.priority - b.priority || a.target.currentNodes.length - b.target.currentNodes.length);
+  return new Map(
+    moving.map(({ target }) => [target.shard.group, target.nodes.map((node) => node.id).sort((a, b) => a - b)]),
+  );
+}
+
+function collectLeaderChanges(targets: readonly TargetPlacement[]): Plan['leaders'] {
+  const leaders = new Map<number, number>();
+  for (const { leader, shard } of targets) {
+    if (leader !== null && leader.id !== shard.leader) leaders.set(shard.group, leader.id);
+  }
+  return leaders;
+}

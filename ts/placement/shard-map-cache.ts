@@ -1,0 +1,174 @@
+import type { ShardDescriptor } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
+import type { ShardMap } from '../proto/shard-map.js';
+import { DescriptorDigest } from './digest.js';
+import { mergeDescriptors } from './merge-descriptors.js';
+
+/**
+ * The id of the first user shard. It is the only shard that is split off the meta group, and it takes all user keys.
+ */
+export const FIRST_SHARD = 2;
+
+/**
+ * A node's cache of shard descriptors. Descriptor broadcasts update it, and anti-entropy repairs missed updates.
+ *
+ * Splits only shrink key ranges, so a shard ends where the next one starts, even if its cached end is stale. Each split
+ * adds a group, so the number of known groups serves as the version of the `ShardMap` that clients receive.
+ */
+export class ShardMapCache {
+  readonly digest = new DescriptorDigest();
+  /** The descriptors by group, in the form to which all nodes converge. */
+  readonly #descriptors = new Map<number, ShardDescriptor>();
+  /** The same descriptors, with `leader` set to zero if that node is unreachable or has stepped down. */
+  readonly #localView = new Map<number, ShardDescriptor>();
+  readonly #reachableNodes: Set<number>;
+  /** The cached result of `shards`. Null if it must be recomputed, as for the next two fields. */
+  #shards: readonly ShardDescriptor[] | null = null;
+  #isComplete: boolean | null = null;
+  #map: ShardMap | null = null;
+  /** Increases whenever the local view changes. */
+  version = 0;
+
+  constructor(localNodeId: number) {
+    this.#reachableNodes = new Set([localNodeId]);
+  }
+
+  /**
+   * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that is unreachable.
+   */
+  rawDescriptor(group: number): ShardDescriptor | undefined {
+    return this.#descriptors.get(group);
+  }
+
+  /** Yields the descriptors in every digest bucket whose sum differs from a peer's. */
+  *descriptorsDifferingFrom(peerBuckets: readonly number[]): Iterable<ShardDescriptor> {
+    const differs = this.digest.buckets.map((sum, i) => sum !== peerBuckets[i]);
+    for (const descriptor of this.#descriptors.values())
+      if (differs[DescriptorDigest.bucketOf(descriptor.group)]) yield descriptor;
+  }
+
+  get groupCount(): number {
+    return this.#localView.size;
+  }
+
+  /** Returns a group's descriptor. Its `leader` is zero unless a reachable leader is known. */
+  find(group: number): ShardDescriptor | undefined {
+    return this.#localView.get(group);
+  }
+
+  /** Returns the nodes that have a voter or a learner of the group. */
+  nodesOf(group: number): readonly number[] {
+    const { nodes = [], learners = [] } = this.#localView.get(group) ?? {};
+    return [...nodes, ...learners];
+  }
+
+  /** Merges a received descriptor into the cache. Returns whether anything changed. */
+  merge(received: ShardDescriptor): boolean {
+    const previous = this.#descriptors.get(received.group);
+    const descriptor = previous === undefined ? received : mergeDescriptors(previous, received);
+    this.#descriptors.set(received.group, descriptor);
+    const changed = this.digest.update(descriptor) || previous?.bytes !== descriptor.bytes;
+    if (changed) this.#updateLocalView(descriptor);
+    return changed;
+  }
+
+  #updateLocalView(descriptor: ShardDescriptor): void {
+    const hasReachableLeader = !descriptor.hasSteppedDown && this.#reachableNodes.has(descriptor.leader);
+    this.#localView.set(descriptor.group, hasReachableLeader ? descriptor : { ...descriptor, leader: 0 });
+    this.#shards = null;
+    this.#isComplete = null;
+    this.#map = null;
+    this.version += 1;
+  }
+
+  /** Marks a node as unreachable. The shards that it leads appear leaderless on this node. */
+  onNodeUnreachable(node: number): void {
+    this.#reachableNodes.delete(node);
+    this.#refreshShardsLedBy(node);
+  }
+
+  /** Marks a node as reachable, and restores it as the leader of its shards. It broadcasts any changes itself. */
+  onNodeReachable(node: number): void {
+    this.#reachableNodes.add(node);
+    this.#refreshShardsLedBy(node);
+  }
+
+  #refreshShardsLedBy(leader: number): void {
+    for (const descriptor of this.#descriptors.values())
+      if (descriptor.leader === leader && !descriptor.hasSteppedDown) this.#updateLocalView(descriptor);
+  }
+
+  get map(): ShardMap {
+    this.#map ??= this.#buildMap();
+    return this.#map;
+  }
+
+  /** Returns the shard that contains `key`, which is a latin1 string with one code unit per byte. */
+  shardOf(key: string): ShardDescriptor | undefined {
+    const { shards } = this;
+    let low = 0;
+    let high = shards.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((shards[middle]?.start ?? '') <= key) low = middle + 1;
+      else high = middle;
+    }
+    return shards[low - 1];
+  }
+
+  /**
+   * Returns whether `group` has a smaller range in this cache than in the map of a sender that lists `neighbor` as the
+   * next shard. See `readNeighbor`.
+   */
+  hasSplit(group: number, neighbor: number): boolean {
+    const descriptor = this.#localView.get(group);
+    if (descriptor === undefined || neighbor === 0) return false;
+    if (descriptor.system) return true;
+    if (descriptor.end === '') return false;
+    const isShorter = neighbor === group || descriptor.end < (this.#localView.get(neighbor)?.start ?? '');
+    return isShorter && this.shardOf(descriptor.end)?.group !== group;
+  }
+
+  #buildMap(): ShardMap {
+    const shards = this.shards.map(({ start, group }) => ({ start: Buffer.from(start, 'latin1'), group }));
+    if (shards[0]?.start.length !== 0) {
+      // The first shard may be unknown because its nodes have been unreachable since this node started. Insert a
+      // default for it, so that the other shards remain routable.
+      const group = this.#localView.size === 0 ? META_GROUP : FIRST_SHARD;
+      shards.unshift({ start: Buffer.alloc(0), group });
+    }
+    return { version: Math.max(1, this.#localView.size), shards };
+  }
+
+  /** The shards that hold user keys, in key order. */
+  get shards(): readonly ShardDescriptor[] {
+    this.#shards ??= this.#sortShards();
+    return this.#shards;
+  }
+
+  /** Whether the known shards cover the whole key space. Some may still be unknown just after startup. */
+  get isComplete(): boolean {
+    this.#isComplete ??=
+      this.shards[0]?.start === '' && this.shards.every((descriptor, i) => this.#hasNoGapAfter(descriptor, i));
+    return this.#isComplete;
+  }
+
+  #hasNoGapAfter({ end }: ShardDescriptor, i: number): boolean {
+    const next = this.shards[i + 1];
+    return next === undefined ? end === '' : end === '' || end >= next.start;
+  }
+
+  /**
+   * If two descriptors have the same start key, the newer group wins: it took over all keys of the older one, whose
+   * descriptor is stale.
+   */
+  #sortShards(): readonly ShardDescriptor[] {
+    const byStart = new Map<string, ShardDescriptor>();
+    for (const descriptor of this.#localView.values()) {
+      const other = byStart.get(descriptor.start);
+      if (!descriptor.system && (other === undefined || other.group < descriptor.group))
+        byStart.set(descriptor.start, descriptor);
+    }
+    return [...byStart.values()].sort((a, b) => (a.start < b.start ? -1 : 1));
+  }
+}

@@ -1,0 +1,67 @@
+// The conditions under which a requested split is rejected.
+import type { ShardDescriptor } from '../proto/control-messages.js';
+import type { AutoSplitRequest } from '../proto/placement.js';
+import type { SplitLimits } from '../proto/splitting.js';
+import type { PlacementOverrides } from './overrides.js';
+import type { PlanNode } from './plan-input.js';
+
+/** Load is temporary but splits are permanent, so load-based splits are capped. This many per node spread any load. */
+const LOAD_SPLITS_PER_NODE_MAX = 4;
+
+export interface SplitContext {
+  readonly shards: readonly ShardDescriptor[];
+  readonly nodes: readonly PlanNode[];
+  /** The members of the meta group. */
+  readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
+  readonly replicationFactor: number;
+  readonly limits: SplitLimits;
+  readonly overrides: PlacementOverrides;
+}
+
+/** Returns the reason why the shard must not be split automatically, or '' if it may be. */
+export function checkAutoSplit(
+  { by, limit, start, end }: AutoSplitRequest,
+  shard: ShardDescriptor,
+  context: SplitContext,
+): string {
+  if (context.limits[by] !== limit) return 'the split limit has changed since the request';
+  if (shard.start !== base64ToLatin1Key(start) || shard.end !== base64ToLatin1Key(end))
+    return 'the shard has been split since the request';
+  if (
+    (context.overrides.pinnedNodes.get(shard.group) ?? context.overrides.preferredLeaders.get(shard.group)) !==
+    undefined
+  )
+    return 'the shard has a placement override that a new shard would not inherit. Release the shard, or split it manually';
+  if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
+    return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
+  if (by === 'size') return '';
+  const healthyNodeCount = context.nodes.filter(
+    ({ remainsInCluster, isHealthy }) => remainsInCluster && isHealthy,
+  ).length;
+  if (healthyNodeCount <= context.replicationFactor)
+    return 'every node would still have a replica of both halves. Add nodes';
+  const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;
+  return loadSplitCount < LOAD_SPLITS_PER_NODE_MAX * healthyNodeCount
+    ? ''
+    : `load-based splits have already created ${loadSplitCount} shards (limit ${LOAD_SPLITS_PER_NODE_MAX} per healthy node). Add nodes, or split the shard manually`;
+}
+
+/** Returns an error message if one of the shard's nodes is at its shard limit, and '' otherwise. */
+export function checkShardLimit(
+  { nodes }: ShardDescriptor,
+  shards: readonly ShardDescriptor[],
+  shardsPerNodeMax: number,
+): string {
+  if (shards.length < shardsPerNodeMax) return '';
+  const fullNode = nodes.find(
+    (node) => shards.filter((other) => other.nodes.includes(node)).length >= shardsPerNodeMax,
+  );
+  return fullNode === undefined
+    ? ''
+    : `node ${fullNode} has reached its limit of ${shardsPerNodeMax} shards. Add nodes first`;
+}
+
+/** Decodes a key into the form that the shard map uses: a string with one code unit per byte. */
+export function base64ToLatin1Key(base64: string): string {
+  return Buffer.from(base64, 'base64').toString('latin1');
+}

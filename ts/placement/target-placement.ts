@@ -1,0 +1,155 @@
+import {
+  type CandidateNode,
+  type CandidateNodes,
+  colocationPenalty,
+  totalColocationPenalty,
+} from './candidate-nodes.js';
+import type { PlanShard } from './plan-input.js';
+
+const NO_NODES: readonly CandidateNode[] = [];
+
+/** The planned nodes and leader of one shard. The planner refines it step by step. */
+export class TargetPlacement {
+  readonly shard: PlanShard;
+  /** The nodes that have a replica now and are not leaving the cluster. */
+  readonly currentNodes: readonly CandidateNode[];
+  /** The nodes that must have a replica: the usable nodes of the shard's pin, or else its preferred leader. */
+  readonly pinned: readonly CandidateNode[];
+  /** The target number of replicas. */
+  readonly replicaCount: number;
+  #nodes: readonly CandidateNode[];
+  #leader: CandidateNode | null = null;
+  #leaderCandidates = NO_NODES;
+
+  constructor(shard: PlanShard, cluster: CandidateNodes, replicationFactor: number) {
+    this.shard = shard;
+    this.currentNodes = cluster.find(shard.nodes);
+    const requested =
+      shard.pinned === null
+        ? this.currentNodes.filter(({ id }) => id === shard.preferredLeader)
+        : cluster.find(shard.pinned);
+    this.pinned = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
+    const isFullyPinned = this.pinned.length > 0 && this.pinned.length === new Set(shard.pinned).size;
+    const availableCount = cluster.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
+    // A pin determines the number of replicas, unless one of its nodes is unusable. Then the replication factor
+    // applies.
+    this.replicaCount = isFullyPinned
+      ? this.pinned.length
+      : Math.min(availableCount, Math.max(replicationFactor, this.pinned.length, 1));
+    const added = this.pinned.filter((node) => !this.currentNodes.includes(node));
+    this.#nodes = added.length === 0 ? this.currentNodes : [...this.currentNodes, ...added];
+    for (const node of this.#nodes) node.replicaCount += 1;
+  }
+
+  get nodes(): readonly CandidateNode[] {
+    return this.#nodes;
+  }
+
+  /** The planned leader. Null if the shard has no leader that could transfer leadership, or no eligible node. */
+  get leader(): CandidateNode | null {
+    return this.#leader;
+  }
+
+  /** The nodes that may become leader: they have a replica now, keep it, and are able to lead. */
+  get leaderCandidates(): readonly CandidateNode[] {
+    return this.#leaderCandidates;
+  }
+
+  /** Chooses `replicaCount` nodes that are spread as widely as possible, with as few new nodes as possible. */
+  chooseNodes(cluster: CandidateNodes): void {
+    while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
+    while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, cluster.bestAddition(this.#nodes));
+    while (totalColocationPenalty(this.#nodes) > cluster.minColocationPenalty(this.replicaCount)) {
+      if (!this.#improveSpread(cluster)) return;
+    }
+  }
+
+  /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
+  #improveSpread(cluster: CandidateNodes): boolean {
+    let bestGain = 0;
+    let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
+    for (const from of this.#removalCandidates()) {
+      const others = this.#nodes.filter((node) => node !== from);
+      const to = cluster.bestAddition(others);
+      const gain = to === undefined ? 0 : colocationPenalty(from, others) - colocationPenalty(to, others);
+      if (to === undefined || gain <= bestGain) continue;
+      bestGain = gain;
+      best = [from, to];
+    }
+    if (best !== null) this.replaceNode(...best);
+    return best !== null;
+  }
+
+  replaceNode(from: CandidateNode | undefined, to: CandidateNode | undefined): void {
+    const updated = this.#nodes.filter((node) => node !== from);
+    if (to !== undefined) updated.push(to);
+    this.#nodes = updated;
+    if (from !== undefined) from.replicaCount -= 1;
+    if (to !== undefined) to.replicaCount += 1;
+  }
+
+  /**
+   * Returns the unpinned nodes in order of preference for removal: by highest colocation penalty, then unhealthy nodes,
+   * then non-leaders, then by highest replica count.
+   */
+  #removalCandidates(): readonly CandidateNode[] {
+    const nodes = this.#nodes;
+    const leads = (node: CandidateNode): number => Number(node.id === this.shard.leader);
+    return nodes
+      .filter((node) => !this.pinned.includes(node))
+      .sort(
+        (a, b) =>
+          colocationPenalty(b, nodes, b) - colocationPenalty(a, nodes, a) ||
+          Number(a.isHealthy) - Number(b.isHealthy) ||
+          leads(a) - leads(b) ||
+          b.replicaCount - a.replicaCount,
+      );
+  }
+
+  /**
+   * Chooses the preferred leader if it is eligible, else the current leader if its node keeps the shard, else the
+   * eligible node that leads the fewest shards.
+   */
+  chooseLeader(): void {
+    if (this.shard.leader === 0) return;
+    const kept =
+      this.#nodes === this.currentNodes
+        ? this.currentNodes
+        : this.currentNodes.filter((node) => this.#nodes.includes(node));
+    this.#leaderCandidates = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
+    const preferred = this.#leaderCandidates.find((candidate) => candidate.id === this.shard.preferredLeader);
+    if (preferred !== undefined) this.#leaderCandidates = [preferred];
+    let next = preferred ?? kept.find((node) => node.id === this.shard.leader);
+    if (next === undefined) {
+      const eligible =
+        this.#leaderCandidates.length > 0 ? this.#leaderCandidates : kept.filter((node) => node.isHealthy);
+      for (const candidate of eligible)
+        if (next === undefined || candidate.leaderCount < next.leaderCount) next = candidate;
+    }
+    if (next !== undefined) this.setLeader(next);
+  }
+
+  setLeader(node: CandidateNode): void {
+    if (this.#leader !== null) this.#leader.leaderCount -= 1;
+    node.leaderCount += 1;
+    this.#leader = node;
+  }
+
+  /** Whether the planned nodes differ from the current ones. False if the plan found no node for the shard. */
+  get needsMove(): boolean {
+    const { nodes } = this.shard;
+    if (this.#nodes === this.currentNodes && this.currentNodes.length === nodes.length) return false;
+    const isTarget = (id: number): boolean => this.#nodes.some((node) => node.id === id);
+    return this.#nodes.length > 0 && !(nodes.every(isTarget) && this.#nodes.every(({ id }) => nodes.includes(id)));
+  }
+
+  /**
+   * The urgency of the move. 0: replicas are missing or must be removed. 1: replicas are poorly spread or violate a
+   * pin. 2: the move only improves balance.
+   */
+  get movePriority(): 0 | 1 | 2 {
+    if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return 0;
+    const improvesSpread = totalColocationPenalty(this.currentNodes) > totalColocationPenalty(this.#nodes);
+    return improvesSpread || !this.pinned.every((node) => this.currentNodes.includes(node)) ? 1 : 2;
+  }
+}

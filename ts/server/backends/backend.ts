@@ -1,0 +1,160 @@
+// The HTTP backend interface: the minimum that the server needs from an HTTP and WebSocket library.
+//
+// There are two implementations, uWebSockets.js (backends/uws.ts) and node:http with ws (backends/ws.ts), and
+// test/server/backend-http.test.ts runs against both. Neither depends on eraft's protocol, which server.ts supplies as
+// BackendHandlers.
+
+import type { TlsContext } from '../../tls/tls.js';
+import type { RequestMemory } from '../request-memory.js';
+
+export type BackendKind = 'uws' | 'ws';
+
+export interface BackendOptions {
+  readonly host: string;
+  /** Zero lets the system choose a port; see `HttpBackend.port`. */
+  readonly port: number;
+  readonly tls?: TlsContext | undefined;
+  /** The path that accepts WebSocket connections. */
+  readonly webSocketPath: string;
+  /**
+   * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on uws.
+   */
+  readonly frameBytesMax: number;
+  /** A WebSocket connection is closed if its send buffer would exceed this size. */
+  readonly bufferedBytesMax: number;
+  /** A paused connection is closed if more than this many bytes of frames arrive. */
+  readonly pausedBytesMax: number;
+  /**
+   * A WebSocket connection is closed if nothing, not even a pong, arrives for this long. A multiple of 4, from 8 to
+   * 960.
+   */
+  readonly idleSeconds: number;
+  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
+  readonly socketsMax: number;
+  /**
+   * An HTTP connection is closed if the client reads no part of a response for this long. With `ws`, this is also the
+   * keep-alive timeout. uWebSockets.js has a fixed keep-alive timeout of 8 to 12 s.
+   */
+  readonly httpIdleMs: number;
+  /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
+  readonly httpRequestMs: number;
+  /** Accounts for partly received request bodies, and for frames that are queued on paused connections. */
+  readonly requestMemory: RequestMemory;
+}
+
+/** An HTTP request whose headers have arrived. The backend has already rejected conflicting Content-Length headers. */
+export interface BackendRequest {
+  /** The client's address, or an empty string if it has disconnected. Valid until the response has ended. */
+  readonly remote?: string;
+  /** In upper case. */
+  readonly method: string;
+  /** The path as sent: percent-encoded, without the query string. */
+  readonly path: string;
+  /** The query string without the question mark, or an empty string. */
+  readonly query: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate?: string | undefined;
+  /** Returns the header with this lower-case name, or an empty string if it is absent. */
+  header(name: string): string;
+  /**
+   * Reads the whole body into a buffer that the caller owns. Call it at most once, before the handler returns or
+   * awaits. A body that is not requested is read and discarded, because closing the socket early could lose the
+   * response.
+   *
+   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if the request memory is
+   *   exhausted; ERAFT_ABORTED if the client disconnects first.
+   * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`.
+   */
+  body(bytesMax: number): Promise<Uint8Array>;
+}
+
+/** The parts of a WebSocket upgrade request that authentication needs. */
+export type UpgradeRequest = Pick<BackendRequest, 'header' | 'remote' | 'certificate'>;
+
+export type ResponseHeaders = Readonly<Record<string, string>>;
+
+/** The response to one request. Every method is a no-op once the client has disconnected or the response has ended. */
+export interface BackendResponse {
+  /** True if the client disconnected or the response was destroyed. */
+  readonly aborted: boolean;
+  /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
+  readonly started: boolean;
+  /** Called at most once, if the client disconnects before the response has ended. */
+  onAborted: (() => void) | undefined;
+  /** Sends a complete response. The body is omitted for a HEAD request. */
+  send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void;
+  /** Begins a streamed response. */
+  start(status: number, headers: ResponseHeaders): void;
+  /**
+   * Writes a chunk. Returns false if it was buffered, in which case the caller should await `drained()` before writing
+   * more.
+   */
+  write(chunk: string | Uint8Array): boolean;
+  /** Resolves when the buffered chunks have been sent, or the client has disconnected. */
+  drained(): Promise<void>;
+  end(): void;
+  /** Resolves when the whole response has been passed to the operating system, or the client has disconnected. */
+  finished(): Promise<void>;
+  /**
+   * Aborts the connection unless the response is complete, so that the client cannot mistake a partial one for the
+   * whole.
+   */
+  destroy(): void;
+  /** Ends an incomplete streamed response: sends `finalChunk`, then aborts the connection. */
+  abortStream(finalChunk: string): void;
+}
+
+/** One WebSocket connection. Every method is a no-op once it is closed. */
+export interface BackendSocket {
+  readonly remote: string;
+  /** The Authorization header of the upgrade request. */
+  readonly authorization?: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate?: string | undefined;
+  /** The number of bytes passed to `send` that the operating system has not yet accepted. */
+  readonly bufferedBytes: number;
+  /** True if `send` copies the frames before it returns, so that the caller may reuse their memory. */
+  readonly copiesOnSend?: boolean;
+  /**
+   * Sends each frame as a binary message, in order and in one write. The backend owns the frames afterwards, unless
+   * `copiesOnSend` is set.
+   *
+   * @returns False if the send buffer overflowed. The connection is then closed, so no frame is dropped silently.
+   */
+  send(frames: readonly Uint8Array[]): boolean;
+  /** Stops `onFrame` events until `resume` is called. */
+  pause(): void;
+  /** May deliver queued frames before it returns. */
+  resume(): void;
+  /** Sends a close frame after the pending data. `code` is 1000 to 4999 (RFC 6455), and `reason` at most 123 bytes. */
+  close(code: number, reason: string): void;
+  /** Closes the socket immediately, without a close frame. */
+  terminate(): void;
+}
+
+/** Receives the events of one WebSocket connection. */
+export interface ConnectionEvents {
+  /** Delivers a message. `bytes` is valid only during the call. */
+  onFrame(bytes: Uint8Array, isBinary: boolean): void;
+  /** Called when the send buffer has shrunk. */
+  onDrain(): void;
+  /** Always the last event. */
+  onClose(code: number): void;
+}
+
+export interface BackendHandlers {
+  /** Handles an HTTP request. It must eventually send a response. */
+  onRequest(onRequest: BackendRequest, response: BackendResponse): void;
+  /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it. */
+  checkUpgrade(onRequest: UpgradeRequest): { readonly status: number; readonly body: string } | undefined;
+  onOpen(connection: BackendSocket): ConnectionEvents;
+}
+
+export interface HttpBackend {
+  readonly kind: BackendKind;
+  readonly port: number;
+  /** Stops accepting connections. Existing ones stay open. */
+  stopListening(): void;
+  /** Aborts all remaining connections. Idempotent. */
+  close(): Promise<void>;
+}

@@ -1,0 +1,245 @@
+// HTTP requests and responses on uWebSockets.js. backends/uws.ts lists the library's pitfalls.
+import { STATUS_CODES } from 'node:http';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
+import { BodyReader } from './body.js';
+import { bodyTooLargeError } from './errors.js';
+import type { UwsRequest, UwsResponse } from './uws-loader.js';
+
+export class UwsBackendRequest implements BackendRequest {
+  readonly method: string;
+  readonly path: string;
+  readonly query: string;
+  /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
+  readonly hasConflictingLengths: boolean;
+  readonly #headers = new Map<string, string>();
+  readonly #native: UwsResponse;
+  readonly #response: UwsBackendResponse;
+  readonly #options: BackendOptions;
+
+  /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
+  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, options: BackendOptions) {
+    this.method = request.getCaseSensitiveMethod();
+    this.path = request.getUrl();
+    this.query = request.getQuery() ?? '';
+    let hasConflictingLengths = false;
+    request.forEach((name, value) => {
+      const previous = this.#headers.get(name);
+      if (name === 'content-length') hasConflictingLengths ||= previous !== undefined && previous !== value;
+      this.#headers.set(name, previous === undefined || name === 'content-length' ? value : `${previous}, ${value}`);
+    });
+    this.hasConflictingLengths = hasConflictingLengths;
+    this.#native = native;
+    this.#response = response;
+    this.#options = options;
+  }
+
+  get remote(): string {
+    return this.#response.aborted ? '' : Buffer.from(this.#native.getRemoteAddressAsText()).toString();
+  }
+
+  header(name: string): string {
+    return this.#headers.get(name) ?? '';
+  }
+
+  body(bytesMax: number): Promise<Uint8Array> {
+    const contentLength = Number(this.header('content-length') || 0);
+    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    const { httpRequestMs, requestMemory } = this.#options;
+    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    this.#response.setAbortListener(() => body.abort());
+    this.#native.onData((chunk, isLast) => {
+      body.append(new Uint8Array(chunk.slice(0)));
+      if (isLast) body.end();
+    });
+    return body.result;
+  }
+}
+
+/** Larger bodies are written as the client reads them. Smaller ones may be buffered by uWebSockets.js. */
+const SINGLE_WRITE_BYTES_MAX = 16 * 1024;
+/**
+ * uWebSockets.js closes a connection after a write has been pending for 10 s, even if the client is reading slowly.
+ * Retrying the write at this interval resets that timeout.
+ */
+const WRITE_RETRY_MS = 4_000;
+
+export class UwsBackendResponse implements BackendResponse {
+  onAborted: (() => void) | undefined;
+  aborted = false;
+  started = false;
+  readonly #native: UwsResponse;
+  readonly #headOnly: boolean;
+  readonly #idleMs: number;
+  #ended = false;
+  /** True once the native response is invalid and must not be called. */
+  #finished = false;
+  #abortListener: (() => void) | undefined;
+  #resolveDrained: (() => void) | undefined;
+  #resolveFinished: (() => void) | undefined;
+  /** Set while a write is waiting for the client to read. */
+  #retryTimer: NodeJS.Timeout | undefined;
+  /** The time at which the client last accepted data. */
+  #lastProgressAt = performance.now();
+
+  constructor(native: UwsResponse, headOnly: boolean, idleMs: number) {
+    this.#native = native;
+    this.#headOnly = headOnly;
+    this.#idleMs = idleMs;
+    native.onAborted(() => this.#handleAbort());
+  }
+
+  setAbortListener(listener: () => void): void {
+    this.#abortListener = listener;
+  }
+
+  get #isUnwritable(): boolean {
+    return this.aborted || this.#ended;
+  }
+
+  send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
+    if (this.#isUnwritable) return;
+    this.#ended = true;
+    const closeConnection = headers.Connection === 'close';
+    const bytes = typeof body === 'string' ? Buffer.from(body) : body;
+    if (!this.#headOnly && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
+      this.#sendWithBackpressure(status, headers, bytes);
+      return;
+    }
+    this.#native.cork(() => {
+      this.#writeHead(status, headers);
+      if (!this.#headOnly) this.#native.end(bytes, closeConnection);
+      else if (closeConnection) this.#native.endWithoutBody(bytes.length, true);
+      // Set the length as a header. If it is passed as an argument, uWebSockets.js aborts the connection at the next
+      // request.
+      else this.#native.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
+    });
+    this.#finish();
+  }
+
+  #sendWithBackpressure(status: number, headers: ResponseHeaders, body: Uint8Array): void {
+    let sent = 0;
+    const writeMore = (): boolean => {
+      const [accepted, ended] = this.#native.tryEnd(body.subarray(sent), body.length);
+      if (ended) {
+        this.#finish();
+        return true;
+      }
+      const offset = this.#native.getWriteOffset();
+      if (offset > sent) this.#lastProgressAt = performance.now();
+      sent = offset;
+      return accepted;
+    };
+    this.#native.onWritable(() => writeMore());
+    this.#native.cork(() => {
+      this.#writeHead(status, headers);
+      writeMore();
+    });
+    if (!this.#finished) this.#startRetryTimer(() => this.#native.cork(writeMore));
+  }
+
+  start(status: number, headers: ResponseHeaders): void {
+    if (this.#isUnwritable) return;
+    this.#native.onWritable(() => {
+      this.#lastProgressAt = performance.now();
+      // Defer, because uWebSockets.js may never report a drain for data that is written during this event.
+      setImmediate(() => this.#notifyDrained());
+      return true;
+    });
+    this.#native.cork(() => this.#writeHead(status, headers));
+  }
+
+  write(chunk: string | Uint8Array): boolean {
+    if (this.#isUnwritable) return true;
+    let canWriteMore = true;
+    this.#native.cork(() => {
+      canWriteMore = this.#native.write(chunk);
+    });
+    // Only another write resets the idle timeout of uWebSockets.js, and shows whether the buffer has drained.
+    if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());
+    else {
+      this.#lastProgressAt = performance.now();
+      this.#stopRetryTimer();
+    }
+    return canWriteMore;
+  }
+
+  drained(): Promise<void> {
+    if (this.#isUnwritable || this.#retryTimer === undefined) return Promise.resolve();
+    return new Promise((resolve) => {
+      this.#resolveDrained = resolve;
+    });
+  }
+
+  end(): void {
+    if (this.#isUnwritable) return;
+    this.#ended = true;
+    this.#native.cork(() => {
+      if (this.#headOnly) this.#native.endWithoutBody();
+      else this.#native.end();
+    });
+    this.#finish();
+  }
+
+  finished(): Promise<void> {
+    if (this.aborted || this.#finished) return Promise.resolve();
+    return new Promise((resolve) => {
+      this.#resolveFinished = resolve;
+    });
+  }
+
+  destroy(): void {
+    if (!this.aborted && !this.#finished) this.#native.close();
+  }
+
+  abortStream(finalChunk: string): void {
+    this.write(finalChunk);
+    void this.drained().then(() => this.destroy());
+  }
+
+  #writeHead(status: number, headers: ResponseHeaders): void {
+    this.started = true;
+    this.#native.writeStatus(statusLine(status));
+    for (const [name, value] of Object.entries(headers)) this.#native.writeHeader(name, value);
+  }
+
+  /** Calls `retry` periodically, and closes the connection if the client has accepted no data for `#idleMs`. */
+  #startRetryTimer(retry: () => void): void {
+    this.#retryTimer ??= setInterval(
+      () => {
+        if (performance.now() - this.#lastProgressAt >= this.#idleMs) this.#native.close();
+        else retry();
+      },
+      Math.min(WRITE_RETRY_MS, this.#idleMs),
+    );
+  }
+
+  #stopRetryTimer(): void {
+    clearInterval(this.#retryTimer);
+    this.#retryTimer = undefined;
+  }
+
+  #notifyDrained(): void {
+    const resolve = this.#resolveDrained;
+    this.#resolveDrained = undefined;
+    resolve?.();
+  }
+
+  #finish(): void {
+    this.#finished = true;
+    this.#stopRetryTimer();
+    this.#notifyDrained();
+    this.#resolveFinished?.();
+  }
+
+  #handleAbort(): void {
+    if (this.#finished) return;
+    this.aborted = true;
+    this.#abortListener?.();
+    this.onAborted?.();
+    this.#finish();
+  }
+}
+
+export function statusLine(status: number): string {
+  return `${status} ${STATUS_CODES[status] ?? 'Unknown'}`;
+}

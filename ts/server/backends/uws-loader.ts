@@ -1,0 +1,119 @@
+// Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is an optional peer
+// dependency, so programs that use eraft must compile without its type definitions.
+import { EraftError } from '../../base/errors.js';
+
+export interface UwsRequest {
+  getHeader(name: string): string;
+  /** Visits every header as it was sent, with its name in lower case. */
+  forEach(callback: (name: string, value: string) => void): void;
+  getUrl(): string;
+  getCaseSensitiveMethod(): string;
+  /** Returns undefined if the URL has no question mark. */
+  getQuery(): string | undefined;
+}
+
+export interface UwsResponse {
+  getRemoteAddressAsText(): ArrayBuffer;
+  writeStatus(status: string): UwsResponse;
+  writeHeader(name: string, value: string): UwsResponse;
+  /** Returns false if the chunk was buffered; wait for `onWritable` then. */
+  write(chunk: string | Uint8Array): boolean;
+  end(body?: string | Uint8Array, closeConnection?: boolean): UwsResponse;
+  /** Ends the response to a HEAD request. */
+  endWithoutBody(reportedContentLength?: number, closeConnection?: boolean): UwsResponse;
+  /**
+   * Writes as much as fits of a body of `total` bytes. Returns [the whole chunk was accepted, the response has ended].
+   */
+  tryEnd(chunk: Uint8Array, total: number): [boolean, boolean];
+  getWriteOffset(): number;
+  close(): UwsResponse;
+  onWritable(handler: (offset: number) => boolean): UwsResponse;
+  onAborted(handler: () => void): UwsResponse;
+  onData(handler: (chunk: ArrayBuffer, last: boolean) => void): UwsResponse;
+  cork(action: () => void): UwsResponse;
+  upgrade<T>(data: T, key: string, protocol: string, extensions: string, context: unknown): void;
+}
+
+export interface UwsSocket<T> {
+  /** Returns 1 if the message was sent, 0 if it was buffered, and 2 if it was dropped. */
+  send(message: Uint8Array, binary: boolean): number;
+  getBufferedAmount(): number;
+  end(code: number, reason: string): void;
+  close(): void;
+  cork(action: () => void): UwsSocket<T>;
+  getRemoteAddressAsText(): ArrayBuffer;
+  getUserData(): T;
+}
+
+export interface UwsBehavior<T> {
+  maxPayloadLength: number;
+  maxBackpressure: number;
+  closeOnBackpressureLimit: boolean;
+  idleTimeout: number;
+  sendPingsAutomatically: boolean;
+  compression: number;
+  upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void;
+  open(socket: UwsSocket<T>): void;
+  message(socket: UwsSocket<T>, message: ArrayBuffer, binary: boolean): void;
+  drain(socket: UwsSocket<T>): void;
+  close(socket: UwsSocket<T>, code: number, message: ArrayBuffer): void;
+}
+
+export interface UwsApp {
+  /**
+   * `change` is 1 when a TCP connection opens and -1 when it closes. The close of an upgraded connection is not
+   * reported.
+   */
+  filter(handler: (response: UwsResponse, change: number) => void): UwsApp;
+  ws<T>(pattern: string, behavior: UwsBehavior<T>): UwsApp;
+  any(pattern: string, handler: (response: UwsResponse, request: UwsRequest) => void): UwsApp;
+  listen(host: string, port: number, options: number, listening: (token: unknown) => void): UwsApp;
+  close(): UwsApp;
+}
+
+export interface Uws {
+  App(): UwsApp;
+  /** Throws if the certificate or key file is unusable. */
+  SSLApp(options: { cert_file_name: string; key_file_name: string }): UwsApp;
+  us_listen_socket_close(token: unknown): void;
+  us_socket_local_port(token: unknown): number;
+  readonly DISABLED: number;
+  readonly LIBUS_LISTEN_EXCLUSIVE_PORT?: number;
+}
+
+/**
+ * A flag for `listen`. Without it, two processes can share a port on Linux (SO_REUSEPORT), and the conflict goes
+ * unnoticed.
+ */
+export const LISTEN_EXCLUSIVELY = 1;
+
+/**
+ * The name is not a literal in `import()`, so that bundlers do not try to resolve it in every program that imports
+ * eraft.
+ */
+const PACKAGE_NAME = 'uWebSockets.js';
+
+/**
+ * @throws EraftError ERAFT_CONFIG if the package is not installed, or has no binary for this Node.js version and
+ *   platform.
+ */
+export async function loadUws(): Promise<Uws> {
+  let module: unknown;
+  try {
+    module = await import(PACKAGE_NAME);
+  } catch (cause) {
+    const message = cause instanceof Error ? cause.message : String(cause);
+    const isMissing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
+    const reason = isMissing
+      ? 'the optional package uWebSockets.js is not installed'
+      : `the installed uWebSockets.js failed to load: ${message.split('\n')[0]}`;
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
+        `  why:  ${reason}\n` +
+        '  do:   install it (see "The web server" in docs/operations.md), or use the built-in server: --server ws',
+      { cause },
+    );
+  }
+  return ((module as { default?: unknown }).default ?? module) as Uws;
+}

@@ -1,0 +1,300 @@
+// The HTTP backend on uWebSockets.js, in the build that loads on Node 20. The library's pitfalls and their workarounds:
+// - A pending request without an onAborted handler crashes the process, so that handler is set first.
+// - Using a response or socket after it has ended throws, so `#isUnwritable` or `#ws` is checked before every use.
+// - A message's bytes are valid only during its callback, so they are copied if they are needed later.
+// - Data sent during a drain event is never reported as drained, so the event is delivered asynchronously.
+// - `send` returns 2 if it dropped the message, in which case the connection is closed.
+// - A socket cannot be paused, so frames are queued instead, and the connection is closed if the queue overflows.
+// - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set.
+// - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.
+// - The last of two different Content-Length headers wins, so such requests are rejected here.
+import { type AddressInfo, createServer } from 'node:net';
+import { EraftError } from '../../base/errors.js';
+import { isPath } from '../../tls/options.js';
+import type { TlsContext } from '../../tls/tls.js';
+import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
+import { listenError } from './errors.js';
+import { FrameInbox, INBOX_FULL } from './inbox.js';
+import { statusLine, UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
+import {
+  LISTEN_EXCLUSIVELY,
+  loadUws,
+  type Uws,
+  type UwsApp,
+  type UwsRequest,
+  type UwsResponse,
+  type UwsSocket,
+} from './uws-loader.js';
+
+/** With port 0, another process can take the probed port before it is bound. This limits the number of attempts. */
+const PORT_ATTEMPTS_MAX = 8;
+
+/**
+ * Per-socket data. uWebSockets.js copies this object's fields, so the connection is a field instead of the object
+ * itself.
+ */
+interface UserData {
+  readonly connection: UwsConnection;
+}
+
+/**
+ * @throws EraftError ERAFT_CONFIG if the library does not load; ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be
+ *   bound.
+ */
+export async function openUwsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
+  const backend = new UwsBackend(await loadUws(), options, handlers);
+  await backend.listen();
+  return backend;
+}
+
+class UwsBackend implements HttpBackend {
+  readonly kind = 'uws';
+  readonly #uws: Uws;
+  /** The app that is currently listening. */
+  #app: UwsApp;
+  /** All open apps, including those with an old certificate, and their connection counts. */
+  readonly #apps = new Map<UwsApp, { sockets: number }>();
+  #stopWatchingTls: (() => void) | undefined;
+  readonly #options: BackendOptions;
+  readonly #handlers: BackendHandlers;
+  #listenSocket: unknown;
+  #port = 0;
+  #socketCount = 0;
+  #closed = false;
+
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers) {
+    this.#uws = uws;
+    this.#options = options;
+    this.#handlers = handlers;
+    this.#app = this.#newApp();
+  }
+
+  #newApp(): UwsApp {
+    const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
+    const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
+    const appStats = { sockets: 0 };
+    this.#apps.set(app, appStats);
+    app.filter((response, change) => this.#onSocket(appStats, response, change));
+    app.ws<UserData>(options.webSocketPath, {
+      maxPayloadLength: options.frameBytesMax,
+      maxBackpressure: options.bufferedBytesMax,
+      closeOnBackpressureLimit: true,
+      idleTimeout: options.idleSeconds,
+      sendPingsAutomatically: true,
+      compression: uws.DISABLED,
+      upgrade: (response, request, context) => this.#upgrade(response, request, context),
+      open: (socket) => {
+        const { connection } = socket.getUserData();
+        connection.onOpen(socket, handlers.onOpen(connection));
+      },
+      message: (socket, message, isBinary) =>
+        socket.getUserData().connection.onMessage(new Uint8Array(message), isBinary),
+      drain: (socket) => {
+        const { connection } = socket.getUserData();
+        setImmediate(() => connection.onDrain());
+      },
+      close: (socket, code) => {
+        appStats.sockets -= 1;
+        this.#socketCount -= 1;
+        socket.getUserData().connection.onClose(code);
+      },
+    });
+    return app.any('/*', (response, request) => {
+      const backendResponse = new UwsBackendResponse(
+        response,
+        request.getCaseSensitiveMethod() === 'HEAD',
+        options.httpIdleMs,
+      );
+      const backendRequest = new UwsBackendRequest(request, response, backendResponse, options);
+      if (backendRequest.hasConflictingLengths)
+        backendResponse.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
+      else handlers.onRequest(backendRequest, backendResponse);
+    });
+  }
+
+  get port(): number {
+    return this.#port;
+  }
+
+  async listen(): Promise<void> {
+    const { host, port } = this.#options;
+    for (let attempt = 1; !this.#listenSocket; attempt += 1) {
+      const probe = await probePort(host, port);
+      if (probe.error === undefined) this.#listenAt(probe.port);
+      // Another process may have taken the port after the probe.
+      const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
+      if (this.#listenSocket || shouldRetry) continue;
+      this.#closed = true;
+      this.#app.close();
+      throw listenError(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
+    }
+    this.#stopWatchingTls = this.#options.tls?.watch(() => this.#reloadCertificate());
+  }
+
+  /**
+   * Moves the port to a new app with the current certificate. Throws if that fails, so that the TLS watcher retries.
+   */
+  #reloadCertificate(): void {
+    const newApp = this.#newApp();
+    if (this.#listenSocket) this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#app = newApp;
+    this.#listenAt(this.#port);
+    for (const [app, { sockets }] of this.#apps)
+      if (app !== newApp && sockets === 0 && this.#apps.delete(app)) app.close();
+    if (!this.#listenSocket) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
+  }
+
+  #listenAt(port: number): void {
+    this.#app.listen(this.#options.host, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
+      this.#listenSocket = listenSocket;
+    });
+    if (this.#listenSocket) this.#port = this.#uws.us_socket_local_port(this.#listenSocket);
+  }
+
+  stopListening(): void {
+    this.#stopWatchingTls?.();
+    if (!this.#listenSocket) return;
+    this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#listenSocket = undefined;
+  }
+
+  close(): Promise<void> {
+    if (!this.#closed) {
+      this.#closed = true;
+      this.stopListening();
+      for (const app of this.#apps.keys()) app.close();
+    }
+    return Promise.resolve();
+  }
+
+  #onSocket(appStats: { sockets: number }, response: UwsResponse, change: number): void {
+    appStats.sockets += change;
+    this.#socketCount += change;
+    if (change > 0 && this.#socketCount > this.#options.socketsMax) response.close();
+  }
+
+  #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
+    const remote = Buffer.from(response.getRemoteAddressAsText()).toString();
+    const rejection = this.#handlers.checkUpgrade({ remote, header: (name) => request.getHeader(name) });
+    if (rejection !== undefined) {
+      response.onAborted(() => undefined);
+      response
+        .writeStatus(statusLine(rejection.status))
+        .writeHeader('Content-Type', 'text/plain')
+        .end(rejection.body, true);
+      return;
+    }
+    response.upgrade(
+      { connection: new UwsConnection(this.#options, request.getHeader('authorization')) },
+      request.getHeader('sec-websocket-key'),
+      request.getHeader('sec-websocket-protocol'),
+      request.getHeader('sec-websocket-extensions'),
+      context,
+    );
+  }
+}
+
+/** @throws EraftError ERAFT_CONFIG if uWebSockets.js does not support the TLS options. */
+function tlsFileOptions({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
+  const { cert, key, optional, requireClientCert } = options;
+  if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
+    return { cert_file_name: cert, key_file_name: key };
+  const feature = optional
+    ? 'accept both plaintext and TLS connections'
+    : requireClientCert
+      ? 'verify client certificates'
+      : 'use a certificate or key that is not a file';
+  throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${feature}. Use the built-in server: --server ws`);
+}
+
+/**
+ * Briefly binds the port with node:net, for two reasons. uWebSockets.js does not report why it failed to listen. It
+ * also sets SO_REUSEADDR only for explicit ports, so a port that it picks itself stays unusable for a minute after
+ * closing.
+ */
+function probePort(host: string, port: number): Promise<{ port: number; error?: Error }> {
+  return new Promise((resolve) => {
+    const probe = createServer();
+    probe.once('error', (error) => resolve({ port, error }));
+    probe.listen({ host, port, exclusive: true }, () => {
+      const freePort = (probe.address() as AddressInfo).port;
+      probe.close(() => resolve({ port: freePort }));
+    });
+  });
+}
+
+class UwsConnection implements BackendSocket {
+  readonly authorization: string;
+  remote = '';
+  readonly copiesOnSend = true;
+  readonly #inbox: FrameInbox;
+  #ws: UwsSocket<UserData> | undefined;
+  #events: ConnectionEvents | undefined;
+
+  constructor({ pausedBytesMax, requestMemory }: BackendOptions, authorization: string) {
+    this.authorization = authorization;
+    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, isBinary) =>
+      this.#events?.onFrame(bytes, isBinary),
+    );
+  }
+
+  onOpen(ws: UwsSocket<UserData>, events: ConnectionEvents): void {
+    this.#ws = ws;
+    this.#events = events;
+    this.remote = Buffer.from(ws.getRemoteAddressAsText()).toString();
+  }
+
+  onMessage(bytes: Uint8Array, isBinary: boolean): void {
+    if (!this.#inbox.receive(bytes, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+  }
+
+  onDrain(): void {
+    this.#events?.onDrain();
+  }
+
+  onClose(code: number): void {
+    this.#ws = undefined;
+    this.#inbox.clear();
+    this.#events?.onClose(code);
+  }
+
+  get bufferedBytes(): number {
+    return this.#ws?.getBufferedAmount() ?? 0;
+  }
+
+  send(frames: readonly Uint8Array[]): boolean {
+    const ws = this.#ws;
+    if (ws === undefined) return true;
+    let accepted = true;
+    const sendAll = (): void => {
+      for (const frame of frames) {
+        if (this.#ws === undefined) return;
+        if (ws.send(frame, true) === 2) {
+          accepted = false;
+          return;
+        }
+      }
+    };
+    if (frames.length === 1) sendAll();
+    else ws.cork(sendAll); // combines the frames into one write
+    // uWebSockets.js would close the socket only in its next turn, and no later frame may be sent after a dropped one.
+    if (!accepted) this.terminate();
+    return accepted;
+  }
+
+  pause(): void {
+    this.#inbox.pause();
+  }
+
+  resume(): void {
+    this.#inbox.resume();
+  }
+
+  close(code: number, reason: string): void {
+    this.#ws?.end(code, reason);
+  }
+
+  terminate(): void {
+    this.#ws?.close();
+  }
+}

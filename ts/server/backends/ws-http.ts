@@ -1,0 +1,160 @@
+// Adapts the requests and responses of node:http to the HTTP backend interface.
+import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { Socket } from 'node:net';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
+import { BodyReader } from './body.js';
+import { bodyTooLargeError } from './errors.js';
+
+export class WsBackendRequest implements BackendRequest {
+  readonly method: string;
+  readonly path: string;
+  readonly query: string;
+  readonly certificate: string | undefined;
+  readonly #request: IncomingMessage;
+  readonly #options: BackendOptions;
+
+  constructor(request: IncomingMessage, options: BackendOptions, certificate?: string) {
+    this.certificate = certificate;
+    this.#request = request;
+    this.#options = options;
+    this.method = request.method ?? '';
+    const { path, query } = splitUrl(request.url ?? '');
+    this.path = path;
+    this.query = query;
+  }
+
+  get remote(): string {
+    return this.#request.socket.remoteAddress ?? '';
+  }
+
+  header(name: string): string {
+    const value = this.#request.headers[name];
+    return typeof value === 'string' ? value : (value?.join(', ') ?? '');
+  }
+
+  body(bytesMax: number): Promise<Uint8Array> {
+    const request = this.#request;
+    const contentLength = Number(this.header('content-length') || 0);
+    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    const { httpRequestMs, requestMemory } = this.#options;
+    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    request.on('data', (chunk: Buffer) => body.append(chunk));
+    request.on('end', () => body.end());
+    request.on('error', (cause) => body.abort(cause));
+    request.on('close', () => body.abort());
+    return body.result;
+  }
+}
+
+export class WsBackendResponse implements BackendResponse {
+  onAborted: (() => void) | undefined;
+  aborted = false;
+  readonly #response: ServerResponse;
+  readonly #socket: Socket;
+  readonly #idleMs: number;
+  readonly #pendingResponses: Set<WsBackendResponse>;
+  #ended = false;
+  #finished = false;
+  #waiters: (() => void)[] = [];
+
+  /** @param pendingResponses - The socket's unfinished responses. This response removes itself when it finishes. */
+  constructor(socket: Socket, response: ServerResponse, idleMs: number, pendingResponses: Set<WsBackendResponse>) {
+    this.#response = response;
+    this.#socket = socket;
+    this.#idleMs = idleMs;
+    this.#pendingResponses = pendingResponses;
+    response.on('finish', () => this.finish());
+    response.on('close', () => this.finish());
+    response.on('drain', () => this.#wakeWaiters());
+  }
+
+  send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
+    if (this.aborted || this.#ended) return;
+    this.#ended = true;
+    this.#response.writeHead(status, { ...headers, 'Content-Length': Buffer.byteLength(body) });
+    this.#response.end(body);
+    this.#startIdleTimeout();
+  }
+
+  start(status: number, headers: ResponseHeaders): void {
+    if (!this.aborted && !this.#ended) this.#response.writeHead(status, headers);
+  }
+
+  write(chunk: string | Uint8Array): boolean {
+    if (this.aborted || this.#ended) return true;
+    const canWriteMore = this.#response.write(chunk);
+    if (!canWriteMore) this.#startIdleTimeout();
+    return canWriteMore;
+  }
+
+  drained(): Promise<void> {
+    if (this.aborted || this.#ended || !this.#response.writableNeedDrain) return Promise.resolve();
+    return this.#wait();
+  }
+
+  end(): void {
+    if (this.aborted || this.#ended) return;
+    this.#ended = true;
+    this.#response.end();
+    this.#startIdleTimeout();
+  }
+
+  get started(): boolean {
+    return this.#response.headersSent;
+  }
+
+  finished(): Promise<void> {
+    return this.#finished ? Promise.resolve() : this.#wait();
+  }
+
+  destroy(): void {
+    if (this.#finished) return;
+    this.#socket.destroy();
+    this.finish();
+  }
+
+  abortStream(finalChunk: string): void {
+    if (this.aborted || this.#ended) return;
+    this.#response.write(finalChunk);
+    this.#ended = true;
+    this.#startIdleTimeout();
+    this.#socket.destroySoon();
+  }
+
+  /** Makes node:http close the connection if the client reads nothing for `#idleMs`. */
+  #startIdleTimeout(): void {
+    if (!this.#finished) this.#socket.setTimeout(this.#idleMs);
+  }
+
+  #wait(): Promise<void> {
+    return new Promise((resolve) => this.#waiters.push(resolve));
+  }
+
+  #wakeWaiters(): void {
+    if (!this.#ended) this.#socket.setTimeout(0);
+    const waiters = this.#waiters;
+    this.#waiters = [];
+    for (const resolve of waiters) resolve();
+  }
+
+  /** Called when the response was sent completely, or its connection closed. */
+  finish(): void {
+    if (this.#finished) return;
+    this.#finished = true;
+    this.#pendingResponses.delete(this);
+    const { writableFinished, shouldKeepAlive } = this.#response;
+    // Node.js also reports a response as finished if the connection was destroyed while it was being sent.
+    if (!writableFinished || (shouldKeepAlive && this.#socket.destroyed)) {
+      this.aborted = true;
+      this.onAborted?.();
+    }
+    this.#wakeWaiters();
+  }
+}
+
+export function splitUrl(url: string): { path: string; query: string } {
+  const queryStart = url.indexOf('?');
+  return queryStart === -1
+    ? { path: url, query: '' }
+    : { path: url.slice(0, queryStart), query: url.slice(queryStart + 1) };
+}

@@ -1,0 +1,301 @@
+// The portable HTTP backend, built on node:http and the ws package.
+import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
+import type { AddressInfo, Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import { type WebSocket, WebSocketServer } from 'ws';
+import type { TlsAcceptor } from '../../tls/acceptor.js';
+import { authenticatedClientName } from '../../tls/identity.js';
+import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
+import { listenError } from './errors.js';
+import { FrameInbox, INBOX_FULL } from './inbox.js';
+import { splitUrl, WsBackendRequest, WsBackendResponse } from './ws-http.js';
+
+/** Fits a percent-encoded key of the maximum size in addition to ordinary headers. */
+const HEADER_BYTES_MAX = 32 * 1024;
+const HEADER_TIMEOUT_MS = 10_000;
+/** The interval at which node:http checks for requests that have timed out. */
+const TIMEOUT_CHECK_INTERVAL_MS = 2_000;
+
+/**
+ * Hides Upgrade headers for protocols other than WebSocket from node:http, which would otherwise stop parsing HTTP.
+ * Clients that offer h2c (curl --http2, Java's HttpClient) then get an HTTP/1.1 response, as RFC 9110, section 7.8
+ * allows.
+ */
+class WebSocketOnlyUpgradeMessage extends IncomingMessage {
+  declare isUpgradeOffered: boolean; // `declare`, because the base constructor sets it before fields are initialized
+
+  get upgrade(): boolean {
+    return this.isUpgradeOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
+  }
+
+  set upgrade(isUpgradeOffered: boolean) {
+    this.isUpgradeOffered = isUpgradeOffered;
+  }
+}
+
+/** @throws EraftError ERAFT_PORT_IN_USE; ERAFT_IO if the address is not local or the port requires privileges. */
+export async function openWsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
+  const backend = new WsBackend(options, handlers);
+  await backend.listen();
+  return backend;
+}
+
+class WsBackend implements HttpBackend {
+  readonly kind = 'ws';
+  readonly #options: BackendOptions;
+  readonly #handlers: BackendHandlers;
+  readonly #http: Server;
+  readonly #webSocketServer: WebSocketServer;
+  readonly #connections = new Set<WsConnection>();
+  readonly #pendingResponses = new WeakMap<Socket, Set<WsBackendResponse>>();
+  readonly #heartbeat: NodeJS.Timeout;
+  /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
+  readonly #certificateNames = new WeakMap<Socket, string | undefined>();
+  #tlsAcceptor: TlsAcceptor | undefined;
+  #closed: Promise<void> | undefined;
+
+  constructor(options: BackendOptions, handlers: BackendHandlers) {
+    this.#options = options;
+    this.#handlers = handlers;
+    this.#http = createServer<typeof IncomingMessage>({
+      IncomingMessage: WebSocketOnlyUpgradeMessage,
+      maxHeaderSize: HEADER_BYTES_MAX,
+      headersTimeout: HEADER_TIMEOUT_MS,
+      // Covers bodies that no handler reads. BodyReader times out the others.
+      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * options.httpRequestMs),
+      keepAliveTimeout: options.httpIdleMs,
+      connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
+      noDelay: true,
+    });
+    this.#http.maxConnections = options.socketsMax;
+    this.#webSocketServer = new WebSocketServer({
+      noServer: true,
+      clientTracking: false,
+      perMessageDeflate: false,
+      maxPayload: options.frameBytesMax,
+    });
+    this.#http.on('request', (request, response) => {
+      const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
+      handlers.onRequest(
+        new WsBackendRequest(request, options, certificate),
+        this.#trackResponse(request.socket, response),
+      );
+    });
+    this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
+    this.#heartbeat = setInterval(() => this.#checkLiveness(), (options.idleSeconds * 1_000) / 2);
+    this.#heartbeat.unref();
+  }
+
+  get port(): number {
+    return (this.#http.address() as AddressInfo).port;
+  }
+
+  listen(): Promise<void> {
+    const { host, port } = this.#options;
+    return new Promise((resolve, reject) => {
+      const onError = (cause: Error): void => {
+        clearInterval(this.#heartbeat);
+        reject(listenError(host, port, cause));
+      };
+      this.#http.once('error', onError);
+      this.#http.listen({ host, port, exclusive: true }, () => {
+        this.#http.off('error', onError);
+        this.#installTlsAcceptor();
+        resolve();
+      });
+    });
+  }
+
+  /**
+   * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http remains the
+   * listener, because it enforces request timeouts only while it is listening.
+   */
+  #installTlsAcceptor(): void {
+    const httpListeners = this.#http.listeners('connection');
+    const tlsAcceptor = this.#options.tls?.createAcceptor({
+      accepts: 'clients',
+      pendingMax: this.#options.socketsMax / 4,
+      onAccepted: (socket) => {
+        this.#certificateNames.set(socket, authenticatedClientName(socket));
+        for (const listener of httpListeners) listener.call(this.#http, socket);
+      },
+      encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
+    });
+    if (tlsAcceptor !== undefined)
+      this.#http.removeAllListeners('connection').on('connection', (socket) => tlsAcceptor.accept(socket));
+    this.#tlsAcceptor = tlsAcceptor;
+  }
+
+  stopListening(): void {
+    this.#tlsAcceptor?.close();
+    this.#http.close();
+    this.#http.closeIdleConnections();
+  }
+
+  close(): Promise<void> {
+    this.#closed ??= new Promise((resolve) => {
+      clearInterval(this.#heartbeat);
+      for (const connection of this.#connections) connection.terminate();
+      this.#webSocketServer.close();
+      this.#tlsAcceptor?.close();
+      if (this.#http.listening) this.#http.close(() => resolve());
+      else resolve();
+      this.#http.closeAllConnections();
+    });
+    return this.#closed;
+  }
+
+  /**
+   * Wraps a response, and finishes it when the socket closes. node:http does not do that for pipelined responses that
+   * are still queued, because they have no socket yet.
+   */
+  #trackResponse(socket: Socket, response: ServerResponse): WsBackendResponse {
+    let pending = this.#pendingResponses.get(socket);
+    if (pending === undefined) {
+      const responses = new Set<WsBackendResponse>();
+      socket.once('close', () => {
+        for (const backendResponse of responses) backendResponse.finish();
+      });
+      this.#pendingResponses.set(socket, responses);
+      pending = responses;
+    }
+    const backendResponse = new WsBackendResponse(socket, response, this.#options.httpIdleMs, pending);
+    pending.add(backendResponse);
+    return backendResponse;
+  }
+
+  #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    socket.on('error', () => socket.destroy());
+    if (this.#pendingResponses.get(request.socket)?.size) {
+      socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
+      return;
+    }
+    const path = splitUrl(request.url ?? '').path;
+    const rejection =
+      path === this.#options.webSocketPath
+        ? this.#handlers.checkUpgrade(
+            new WsBackendRequest(request, this.#options, authenticatedClientName(request.socket)),
+          )
+        : { status: 404, body: `WebSocket connections are accepted at ${this.#options.webSocketPath}\n` };
+    if (rejection !== undefined) {
+      // The timeouts of node:http no longer apply to this socket.
+      request.socket.setTimeout(HEADER_TIMEOUT_MS, () => socket.destroy());
+      socket.end(formatRejection(rejection), () => socket.destroy());
+      return;
+    }
+    this.#webSocketServer.handleUpgrade(request, socket, head, (ws) => {
+      const connection = new WsConnection(ws, socket, this.#options, request);
+      this.#connections.add(connection);
+      ws.once('close', () => this.#connections.delete(connection));
+      connection.attach(this.#handlers.onOpen(connection));
+    });
+  }
+
+  #checkLiveness(): void {
+    for (const connection of this.#connections) connection.checkLiveness();
+  }
+}
+
+function formatRejection({ status, body }: { readonly status: number; readonly body: string }): string {
+  const length = Buffer.byteLength(body);
+  return `HTTP/1.1 ${status} Refused\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${length}\r\n\r\n${body}`;
+}
+
+class WsConnection implements BackendSocket {
+  readonly remote: string;
+  readonly authorization: string;
+  readonly certificate: string | undefined;
+  readonly #ws: WebSocket;
+  readonly #socket: Duplex;
+  readonly #bufferedBytesMax: number;
+  readonly #inbox: FrameInbox;
+  readonly #onWritten: () => void;
+  #events: ConnectionEvents | undefined;
+  #receivedSinceCheck = true;
+
+  constructor(ws: WebSocket, socket: Duplex, options: BackendOptions, request: IncomingMessage) {
+    this.#ws = ws;
+    this.#socket = socket;
+    this.#bufferedBytesMax = options.bufferedBytesMax;
+    this.#inbox = new FrameInbox(options.pausedBytesMax, options.requestMemory, (bytes, isBinary) =>
+      this.#events?.onFrame(bytes, isBinary),
+    );
+    this.remote = request.socket.remoteAddress ?? '';
+    this.authorization = request.headers.authorization ?? '';
+    this.certificate = authenticatedClientName(request.socket);
+    this.#onWritten = () => {
+      if (this.#isOpen) this.#events?.onDrain();
+    };
+  }
+
+  attach(events: ConnectionEvents): void {
+    this.#events = events;
+    this.#ws.on('message', (data, isBinary) => {
+      this.#receivedSinceCheck = true;
+      if (!this.#inbox.receive(data as Buffer, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+    });
+    this.#ws.on('pong', () => {
+      this.#receivedSinceCheck = true;
+    });
+    // Errors, such as an oversized frame or a bad mask, are followed by 'close', which reports them.
+    this.#ws.on('error', () => undefined);
+    this.#ws.on('close', (code) => {
+      this.#inbox.clear();
+      events.onClose(code);
+    });
+  }
+
+  get #isOpen(): boolean {
+    return this.#ws.readyState === this.#ws.OPEN;
+  }
+
+  get bufferedBytes(): number {
+    return this.#ws.bufferedAmount;
+  }
+
+  send(frames: readonly Uint8Array[]): boolean {
+    if (!this.#isOpen) return true;
+    const last = frames.length - 1;
+    this.#socket.cork();
+    for (let i = 0; i <= last; i += 1) {
+      this.#ws.send(frames[i] as Uint8Array, i === last ? this.#onWritten : undefined);
+    }
+    this.#socket.uncork();
+    if (this.#ws.bufferedAmount <= this.#bufferedBytesMax) return true;
+    this.#ws.terminate();
+    return false;
+  }
+
+  /** Also pauses the socket. Frames that were already read from it are queued. */
+  pause(): void {
+    if (!this.#isOpen) return;
+    this.#inbox.pause();
+    this.#ws.pause();
+  }
+
+  resume(): void {
+    if (this.#inbox.resume() && this.#isOpen) this.#ws.resume();
+  }
+
+  close(code: number, reason: string): void {
+    if (this.#isOpen) this.#ws.close(code, reason);
+  }
+
+  terminate(): void {
+    this.#ws.terminate();
+  }
+
+  /**
+   * Called twice per idle period. Terminates the connection if nothing was received since the previous call. Paused
+   * connections are skipped, because their pongs are not being read.
+   */
+  checkLiveness(): void {
+    if (!this.#isOpen || this.#ws.isPaused) return;
+    if (!this.#receivedSinceCheck) {
+      this.#ws.terminate();
+      return;
+    }
+    this.#receivedSinceCheck = false;
+    this.#ws.ping();
+  }
+}

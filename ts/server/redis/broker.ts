@@ -1,0 +1,222 @@
+// The pub/sub subscriptions of this node. A published message is an entry in a shard's change log, which every node
+// with subscribers follows. Subscribers therefore receive each message once and in order, even across leader changes.
+import { equalBytes } from '../../base/bytes.js';
+import type { Logger } from '../../base/logger.js';
+import type { RawChange } from '../../client/watch/change-log.js';
+import { CHANGE } from '../../proto/change-frames.js';
+import { SMALLEST_KEY } from '../../proto/command-batch.js';
+import { ChangeFeed } from './change-feed.js';
+import { literalPrefix, matchesGlob } from './glob.js';
+import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
+import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
+import { bulk, push, throwRedisError } from './replies.js';
+import type { RedisStats } from './service.js';
+import type { RedisContext, Session } from './session.js';
+import type { RedisStore } from './store.js';
+import type { TimeSlicer } from './time-slicer.js';
+
+export type SubscriptionKind = 'channel' | 'pattern';
+
+/** Limited, because every message is matched against all patterns. */
+const PATTERNS_MAX = 4_096;
+const SUBSCRIPTION_BYTES = 512;
+/**
+ * Matches the channels that clients subscribe to on a Redis Sentinel. They are served locally, without a change log or
+ * a leader.
+ */
+export const SENTINEL_CHANNELS =
+  /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
+
+/**
+ * Maps each subscriber to the first shard's revision at the time of subscribing. Messages up to that revision are not
+ * delivered to it, even if this node receives them later.
+ */
+type Subscribers = Map<Session, number>;
+
+/** Returns true if a subscription to `name` can receive keyspace notifications. */
+export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): boolean {
+  return name.startsWith(EVENT_PREFIX) || (kind === 'pattern' && EVENT_PREFIX.startsWith(literalPrefix(name)));
+}
+
+export class Broker {
+  readonly events = new KeyspaceEvents();
+  readonly numsub: ClusterNumsub;
+  readonly #store: RedisStore;
+  readonly #stats: RedisStats;
+  readonly #timeSlicer: TimeSlicer;
+  readonly #logger: Logger;
+  readonly #messageFeed: ChangeFeed;
+  readonly #keyChangeFeed: ChangeFeed;
+  readonly #subscribers = { channel: new Map<string, Subscribers>(), pattern: new Map<string, Subscribers>() };
+
+  constructor({
+    service,
+    store,
+    stats,
+    timeSlicer,
+    logger,
+  }: Pick<RedisContext, 'service' | 'store' | 'stats' | 'timeSlicer' | 'logger'>) {
+    this.#timeSlicer = timeSlicer;
+    this.#store = store;
+    this.#stats = stats;
+    this.#logger = logger;
+    this.#messageFeed = new ChangeFeed(store.deps, {
+      kinds: 1 << CHANGE.message,
+      onChange: (change) => this.#onMessage(change),
+      onGap: (error) => this.#onFeedGap(this.#messageFeed, error),
+    });
+    this.#keyChangeFeed = new ChangeFeed(store.deps, {
+      kinds: KEY_CHANGE_KINDS,
+      onChange: (change) => this.#onChange(change),
+      onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
+    });
+    this.numsub = new ClusterNumsub(
+      service,
+      store,
+      this.#messageFeed,
+      (channel) => this.#subscribers.channel.get(channel)?.size ?? 0,
+    );
+  }
+
+  get hasSubscribers(): boolean {
+    return this.#messageFeed.isRetained;
+  }
+
+  names(kind: SubscriptionKind): string[] {
+    return [...this.#subscribers[kind].keys()];
+  }
+
+  /** Returns the number of subscriptions on this node that match `channel`. */
+  async countReceivers(channel: string): Promise<number> {
+    let count = this.#subscribers.channel.get(channel)?.size ?? 0;
+    await this.#timeSlicer.forEach(this.#subscribers.pattern.entries(), ([pattern, { size }]) => {
+      if (matchesGlob(pattern, channel)) count += size;
+    });
+    return count;
+  }
+
+  /**
+   * Subscribes the session to `names`, once `previousCommands` has resolved.
+   *
+   * @returns The session's subscription count after each name.
+   */
+  async subscribe(
+    session: Session,
+    kind: SubscriptionKind,
+    names: readonly string[],
+    previousCommands: Promise<unknown>,
+  ): Promise<number[]> {
+    const feeds = [...new Set(names.flatMap((name) => this.#feedsFor(kind, name)))];
+    for (const feed of feeds) feed.retain();
+    try {
+      const currentRevision =
+        feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
+      const started = feeds.map((feed) => feed.started());
+      const [current] = await Promise.all([currentRevision, previousCommands, ...started]);
+      if (feeds.some((feed, i) => feed.started() !== started[i]))
+        throwRedisError('TRYAGAIN this node missed messages while subscribing');
+      const { pattern: patterns } = this.#subscribers;
+      if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
+        throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+      const rejection = session.caller?.checkWatchLimit(
+        names.filter((name) => !session.subscribed[kind].has(name)).length,
+      );
+      if (rejection !== undefined) throw rejection;
+      return names.map((name) => this.#add(session, kind, name, current?.revision ?? 0));
+    } finally {
+      for (const feed of feeds) feed.release();
+    }
+  }
+
+  #add(session: Session, kind: SubscriptionKind, name: string, sinceRevision: number): number {
+    if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
+      const byName = this.#subscribers[kind];
+      byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
+      session.subscribed[kind].add(name);
+      for (const feed of this.#feedsFor(kind, name)) feed.retain();
+      this.#stats.subscriptions++;
+      session.caller?.setWatchCount(session.subscriptions);
+      session.connection.trackMemory(SUBSCRIPTION_BYTES + name.length);
+    }
+    return session.subscriptions;
+  }
+
+  unsubscribe(session: Session, kind: SubscriptionKind, name: string): void {
+    if (!session.subscribed[kind].delete(name)) return;
+    const subscribers = this.#subscribers[kind].get(name);
+    subscribers?.delete(session);
+    if (subscribers?.size === 0) this.#subscribers[kind].delete(name);
+    for (const feed of this.#feedsFor(kind, name)) feed.release();
+    this.#stats.subscriptions--;
+    session.caller?.setWatchCount(session.subscriptions);
+    session.connection.trackMemory(-SUBSCRIPTION_BYTES - name.length);
+  }
+
+  unsubscribeAll(session: Session): void {
+    for (const kind of ['channel', 'pattern'] as const)
+      for (const name of session.subscribed[kind]) this.unsubscribe(session, kind, name);
+  }
+
+  /**
+   * Sends a message to this node's subscribers of `channel`, and of the matching patterns that `includePattern`
+   * accepts.
+   */
+  async deliver(
+    channel: string,
+    message: string,
+    includePattern: (pattern: string) => boolean,
+    revision = Number.POSITIVE_INFINITY,
+  ): Promise<void> {
+    const send = (subscribers: Subscribers | undefined, ...prefix: string[]): void => {
+      if (subscribers === undefined) return;
+      const items = [...prefix, channel, message].map(bulk);
+      const [resp2, resp3] = [push(false, items), push(true, items)];
+      for (const [session, sinceRevision] of subscribers)
+        if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
+    };
+    await this.#timeSlicer.waitForTime();
+    send(this.#subscribers.channel.get(channel), 'message');
+    await this.#timeSlicer.forEach(this.names('pattern').values(), (pattern) => {
+      const subscribers = this.#subscribers.pattern.get(pattern);
+      if (subscribers && includePattern(pattern) && matchesGlob(pattern, channel))
+        send(subscribers, 'pmessage', pattern);
+    });
+  }
+
+  #feedsFor(kind: SubscriptionKind, name: string): ChangeFeed[] {
+    if (SENTINEL_CHANNELS.test(name)) return [];
+    return mayMatchKeyspaceEvents(kind, name) ? [this.#messageFeed, this.#keyChangeFeed] : [this.#messageFeed];
+  }
+
+  async #onMessage(change: RawChange): Promise<void> {
+    const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
+    const end = 4 + value.readUInt32LE();
+    const [channel, message] = [value.toString('latin1', 4, end), value.toString('latin1', end)];
+    if (channel === NUMSUB_CHANNEL) await this.#timeSlicer.waitForTime().then(() => this.numsub.onMessage(message));
+    else await this.deliver(channel, message, () => true, this.#comparableRevision(change));
+  }
+
+  async #onChange(change: RawChange): Promise<void> {
+    const includePattern = (pattern: string): boolean => this.events.isConfigured || pattern.startsWith('__');
+    for (const [channel, message] of this.events.notificationsFor(change))
+      await this.deliver(channel, message, includePattern, this.#comparableRevision(change));
+  }
+
+  /**
+   * Returns the change's revision, or undefined if it may be from a shard other than the first, and so is not
+   * comparable.
+   */
+  #comparableRevision({ key, revision }: RawChange): number | undefined {
+    return this.#store.deps.shardMap.onlyShard !== undefined || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
+  }
+
+  /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */
+  #onFeedGap(feed: ChangeFeed, error: unknown): void {
+    this.#logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
+    for (const kind of ['channel', 'pattern'] as const) {
+      for (const [name, subscribers] of this.#subscribers[kind])
+        if (this.#feedsFor(kind, name).includes(feed))
+          for (const { connection } of subscribers.keys()) connection.end();
+    }
+  }
+}

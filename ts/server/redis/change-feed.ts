@@ -1,0 +1,82 @@
+import type { Timer } from '../../base/clock.js';
+import { parseRange } from '../../client/range.js';
+import type { RawChange, WatchDeps } from '../../client/watch/change-log.js';
+import type { ShardCursor } from '../../client/watch/cursor.js';
+import { pollChanges, startCursors } from '../../client/watch/poller.js';
+
+/**
+ * The feed keeps running this long after its last release, because request-reply clients subscribe and unsubscribe
+ * rapidly.
+ */
+const LINGER_MS = 10_000;
+
+export interface ChangeFeedConsumer {
+  /** A bit mask in which bit n selects changes of kind n. */
+  readonly kinds: number;
+  /** The next change is not delivered until the returned promise resolves. */
+  onChange(change: RawChange): Promise<void>;
+  /** Called if the feed failed and may have missed changes. */
+  onGap(error: unknown): void;
+}
+
+/**
+ * Follows selected kinds of changes in all shards. Keeping a change log makes writes more expensive, so the feed is
+ * reference-counted and runs only while it is retained.
+ */
+export class ChangeFeed {
+  readonly #deps: WatchDeps;
+  readonly #consumer: ChangeFeedConsumer;
+  #refCount = 0;
+  #running: { readonly started: Promise<unknown>; readonly abortController: AbortController } | undefined;
+  #lingerTimer: Timer | undefined;
+
+  constructor(deps: WatchDeps, consumer: ChangeFeedConsumer) {
+    this.#deps = deps;
+    this.#consumer = consumer;
+    deps.closeHooks.add(() => this.#stop());
+  }
+
+  get isRetained(): boolean {
+    return this.#refCount > 0;
+  }
+
+  retain(): void {
+    this.#refCount++;
+    this.#lingerTimer?.cancel();
+  }
+
+  release(): void {
+    if (--this.#refCount === 0) this.#lingerTimer = this.#deps.clock.after(LINGER_MS, () => this.#stop());
+  }
+
+  /**
+   * Starts the feed if necessary. Every change written after the promise resolves is delivered. The caller must have
+   * retained the feed.
+   *
+   * @throws EraftError if the shards' change logs cannot be opened.
+   */
+  started(): Promise<unknown> {
+    if (this.#running === undefined) {
+      const deps = this.#deps;
+      const abortController = new AbortController();
+      const started = startCursors(deps, parseRange({}), deps.clock.now() + deps.timeoutMs, abortController.signal);
+      this.#running = { started, abortController };
+      this.#follow(started, abortController.signal).catch((error) => {
+        if (abortController.signal.aborted) return;
+        this.#stop();
+        this.#consumer.onGap(error);
+      });
+    }
+    return this.#running.started;
+  }
+
+  async #follow(started: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
+    for await (const { changes } of pollChanges(this.#deps, await started, this.#consumer.kinds, signal))
+      for (const change of changes) if (!signal.aborted) await this.#consumer.onChange(change);
+  }
+
+  #stop(): void {
+    this.#running?.abortController.abort();
+    this.#running = undefined;
+  }
+}

@@ -1,0 +1,54 @@
+// The definition of a Redis command in the command table.
+import { type AclScope, ALL_KEYS, type Permission } from '../../kv/auth/access-control.js';
+import type { Reply, ReplyOrPromise } from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+
+/**
+ * Commands of one connection run concurrently only if they have the same ordering class, and that class is not `alone`.
+ */
+export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'alone';
+
+/** A command in the form that the state machine executes. */
+export interface ReplicatedCommand {
+  readonly args: Args;
+  readonly keys: Args;
+  /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
+  readonly aclScope?: AclScope | undefined;
+  /** Transforms a successful reply on this node before it is sent. */
+  readonly postProcess?: (reply: Reply) => ReplyOrPromise;
+}
+
+export interface Command {
+  /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
+  readonly arity: number;
+  /** Undefined if the command does not use the store and replies immediately. */
+  readonly ordering?: OrderingClass;
+  /**
+   * True if the command is retried when it uses an undeclared key. Later commands must wait, or they would overtake the
+   * retry.
+   */
+  readonly mayRetry?: boolean;
+  readonly permissions?: (args: Args) => readonly Permission[];
+  /** True if the command is written to the audit log. */
+  readonly isAudited?: true;
+  /** Builds the command for the state machine. If `run` is also defined, this form is used only inside MULTI. */
+  readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
+  readonly run?: (session: Session, args: Args) => ReplyOrPromise;
+  /** The behaviour between MULTI and EXEC. By default the command is queued. */
+  readonly inMulti?: 'runs' | 'refused';
+}
+
+/** Maps lower-case command names to commands. A subcommand is named like `client|id`. */
+export type Commands = Readonly<Record<string, Command>>;
+
+export const requireReadAll = (): Permission[] => [{ right: 'read', keys: ALL_KEYS }];
+export const requireWriteAll = (): Permission[] => [{ right: 'write', keys: ALL_KEYS }];
+
+export function argAt(args: Args, index: number): Buffer {
+  return args[index] ?? Buffer.alloc(0);
+}
+
+export function postProcessReply({ postProcess }: ReplicatedCommand, reply: Reply = ''): ReplyOrPromise {
+  return postProcess === undefined || reply.startsWith('-') ? reply : postProcess(reply);
+}

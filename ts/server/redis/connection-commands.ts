@@ -1,0 +1,221 @@
+// Connection and server commands, such as HELLO, AUTH, CLIENT, CONFIG and INFO.
+import { VERSION } from '../../base/version.js';
+import { ADMIN, OBSERVE } from '../../kv/auth/access-control.js';
+import type { Command, Commands } from './command.js';
+import { matchesGlob, validatePattern } from './glob.js';
+import {
+  array,
+  bulk,
+  integer,
+  lowerCaseArg,
+  map,
+  nil,
+  OK,
+  parseInteger,
+  type Reply,
+  SYNTAX_ERROR,
+  throwRedisError,
+  throwWrongArity,
+  toByteString,
+} from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+
+/** The version reported to clients, which use it to decide which commands they can send. */
+const REDIS_VERSION = '7.2.0';
+const KEYSPACE_EVENTS_SETTING = 'notify-keyspace-events';
+/** Redis settings that tools query with CONFIG GET, with the values that best describe eraft. */
+const SETTINGS = {
+  appendonly: 'yes',
+  appendfsync: 'always',
+  save: '',
+  databases: '1',
+  maxmemory: '0',
+  'maxmemory-policy': 'noeviction',
+};
+
+export const NO_AUTH = 'NOAUTH Authentication required.';
+
+/** Defines a command that replies OK unless `run` throws. */
+function okCommand(arity: number, run: (session: Session, args: Args) => void): Command {
+  return {
+    arity,
+    run(session, args) {
+      run(session, args);
+      return OK;
+    },
+  };
+}
+
+/** @param credentials - Either a token, or a user name and a token. */
+function authenticate(session: Session, credentials: Args): void {
+  if (credentials.length > 2) throwRedisError(SYNTAX_ERROR);
+  const [secret = '', user = 'default'] = credentials.map(String).reverse();
+  const authError = session.authenticate({ user: user === 'default' ? '' : user, secret });
+  if (authError?.code === 'ERAFT_UNAUTHENTICATED')
+    throwRedisError('WRONGPASS invalid username-password pair or user is disabled.');
+  if (authError !== undefined) throw authError;
+}
+
+function setClientInfo({ clientInfo }: Session, field: keyof Session['clientInfo'], value: Buffer | undefined): void {
+  if (!/^[!-~]{0,256}$/.test(toByteString(value)))
+    throwRedisError(
+      'ERR Client names cannot contain spaces, newlines or special characters, and are limited to 256 bytes.',
+    );
+  clientInfo[field] = toByteString(value);
+}
+
+function hello(session: Session, args: Args): Reply {
+  const version = args.length > 1 ? parseInteger(args[1]) : session.resp3 ? 3 : 2;
+  if (version !== 2 && version !== 3) throwRedisError('NOPROTO unsupported protocol version');
+  for (let index = 2; index < args.length; ) {
+    const option = lowerCaseArg(args[index]);
+    const end = index + (option === 'auth' ? 3 : 2);
+    if (end > args.length || !['auth', 'setname'].includes(option))
+      throwRedisError(`ERR Syntax error in HELLO option '${option.slice(0, 8)}'`);
+    if (option === 'auth') authenticate(session, args.slice(index + 1, end));
+    else setClientInfo(session, 'name', args[index + 1]);
+    index = end;
+  }
+  if (session.caller === undefined) throwRedisError(NO_AUTH);
+  session.resp3 = version === 3;
+  const server = {
+    server: bulk('redis'),
+    version: bulk(REDIS_VERSION),
+    proto: integer(version),
+    id: integer(session.id),
+  };
+  return map(session.resp3, { ...server, mode: bulk('standalone'), role: bulk('master'), modules: array([]) });
+}
+
+function ping({ isInSubscriberMode }: Session, args: Args): Reply {
+  if (args.length > 2) throwWrongArity('ping');
+  if (isInSubscriberMode) return array(['pong', toByteString(args[1])].map(bulk));
+  return args.length === 1 ? '+PONG\r\n' : bulk(toByteString(args[1]));
+}
+
+/** Encodes text as a verbatim string in RESP3, and as a bulk string in RESP2. */
+function verbatimText({ resp3 }: Session, text: string): Reply {
+  return resp3 ? `=${text.length + 4}\r\ntxt:${text}\r\n` : bulk(text);
+}
+
+/**
+ * INFO requires no permission, because clients send it when they connect. The statistics require the observe
+ * permission.
+ */
+function info(session: Session, args: Args): Reply {
+  const { stats, service } = session.context;
+  const statsSections = {
+    Clients: { connected_clients: stats.connections, blocked_clients: 0 },
+    Memory: { used_memory: process.memoryUsage.rss(), maxmemory: 0, maxmemory_policy: 'noeviction' },
+    Stats: {
+      total_connections_received: stats.opened,
+      total_commands_processed: stats.commands,
+      total_error_replies: stats.errors,
+    },
+  };
+  const sections = {
+    Server: {
+      redis_version: REDIS_VERSION,
+      redis_mode: 'standalone',
+      arch_bits: 64,
+      eraft_version: VERSION,
+      eraft_node: service.nodeId,
+    },
+    ...(session.caller?.isPermitted(OBSERVE) ? statsSections : {}),
+    Persistence: { loading: 0, aof_enabled: 1 },
+    Replication: { role: 'master', connected_slaves: 0 },
+    Cluster: { cluster_enabled: 0 },
+  };
+  const requested = args.length === 1 ? ['all'] : args.slice(1).map(lowerCaseArg);
+  const texts = Object.entries(sections)
+    .filter(([title]) => [title.toLowerCase(), 'all', 'default', 'everything'].some((name) => requested.includes(name)))
+    .map(([title, fields]) =>
+      [`# ${title}`, ...Object.entries(fields).map((field) => field.join(':')), ''].join('\r\n'),
+    );
+  return verbatimText(session, texts.join('\r\n'));
+}
+
+function clientInfoLine({ id, connection, clientInfo, subscribed, resp3 }: Session): string {
+  const fields = {
+    id,
+    addr: connection.address,
+    ...clientInfo,
+    db: 0,
+    sub: subscribed.channel.size,
+    psub: subscribed.pattern.size,
+    resp: resp3 ? 3 : 2,
+  };
+  return `${Object.entries(fields)
+    .map((field) => field.join('='))
+    .join(' ')}\n`;
+}
+
+function clientKill({ context }: Session, args: Args): Reply {
+  const [filter, value] = [lowerCaseArg(args[2]), lowerCaseArg(args[3])];
+  if (filter !== 'id' && filter !== 'addr') throwRedisError(SYNTAX_ERROR);
+  const found = [...context.sessions].filter(
+    ({ id, connection }) => value === (filter === 'id' ? String(id) : connection.address),
+  );
+  for (const { connection } of found) connection.end();
+  return integer(found.length);
+}
+
+function configGet({ context, resp3 }: Session, args: Args): Reply {
+  const patterns = args.slice(2).map(lowerCaseArg).map(validatePattern);
+  const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: context.broker.events.setting });
+  const requested = all.filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)));
+  return map(resp3, Object.fromEntries(requested.map(([name, value]) => [name, bulk(value)])));
+}
+
+function configSet({ context }: Session, args: Args): void {
+  if (lowerCaseArg(args[2]) !== KEYSPACE_EVENTS_SETTING || args.length > 4)
+    throwRedisError(`ERR Unknown option or number of arguments for CONFIG SET - '${lowerCaseArg(args[2])}'`);
+  context.broker.events.configure(toByteString(args[3]));
+}
+
+function reset(session: Session): Reply {
+  session.reset();
+  return '+RESET\r\n';
+}
+
+function time(): Reply {
+  const now = Date.now();
+  return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
+}
+
+export const CONNECTION_COMMANDS: Commands = {
+  hello: { arity: -1, ordering: 'alone', inMulti: 'refused', run: hello },
+  auth: { ...okCommand(-2, (session, args) => authenticate(session, args.slice(1))), inMulti: 'refused' },
+  quit: { ...okCommand(-1, ({ connection }) => connection.end()), inMulti: 'runs' },
+  reset: { arity: 1, ordering: 'alone', inMulti: 'runs', run: reset },
+  ping: { arity: -1, run: ping },
+  echo: { arity: 2, run: (_, args) => bulk(toByteString(args[1])) },
+  select: okCommand(2, (_, args) => parseInteger(args[1]) === 0 || throwRedisError('ERR DB index is out of range')),
+  time: { arity: 1, run: time },
+  info: { arity: -1, run: info },
+  role: { arity: 1, run: () => array([bulk('master'), integer(0), array([])]) },
+  'client|id': { arity: 2, run: ({ id }) => integer(id) },
+  'client|getname': {
+    arity: 2,
+    run: ({ clientInfo, resp3 }) => (clientInfo.name === '' ? nil(resp3) : bulk(clientInfo.name)),
+  },
+  'client|setname': okCommand(3, (session, args) => setClientInfo(session, 'name', args[2])),
+  'client|setinfo': okCommand(4, (session, args) => {
+    const field = lowerCaseArg(args[2]);
+    setClientInfo(
+      session,
+      field === 'lib-name' || field === 'lib-ver' ? field : throwRedisError(`ERR Unrecognized option '${field}'`),
+      args[3],
+    );
+  }),
+  'client|info': { arity: 2, run: (session) => verbatimText(session, clientInfoLine(session)) },
+  'client|list': {
+    arity: 2,
+    permissions: () => [OBSERVE],
+    run: (session) => verbatimText(session, [...session.context.sessions].map(clientInfoLine).join('')),
+  },
+  'client|kill': { arity: 4, permissions: () => [ADMIN], isAudited: true, run: clientKill },
+  'config|get': { arity: -3, run: configGet },
+  'config|set': { ...okCommand(-4, configSet), permissions: () => [ADMIN], isAudited: true },
+};

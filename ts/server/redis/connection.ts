@@ -1,0 +1,276 @@
+// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive.
+//
+// SAFETY: pipelined commands take effect in order.
+// Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
+//          client does not wait for replies.
+// Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
+//          shard in order. Reads change nothing, and concurrent reads start in the same turn, so they see the same
+//          state.
+// Limit:   other clients may observe concurrent writes to different shards in any order.
+// Tested:  test/redis/commands.test.ts
+import type { Socket } from 'node:net';
+import { MiB } from '../../base/limits.js';
+import { authenticatedClientName } from '../../tls/identity.js';
+import type { OrderingClass } from './command.js';
+import { dispatch, lookUpCommand, orderingFor, type ParsedCommand } from './dispatch.js';
+import { errorReply, type Reply } from './replies.js';
+import { estimateMemoryBytes, RequestReader } from './request-reader.js';
+import { type RedisContext, Session, type SessionConnection } from './session.js';
+
+/**
+ * The count limits queued commands and unsent replies separately. The byte limit covers queued and running commands
+ * together.
+ */
+const PIPELINE_COMMANDS_MAX = 1_024;
+const PIPELINE_BYTES_MAX = 4 * MiB;
+/** Limited, because each read can return a megabyte. */
+const CONCURRENT_READS_MAX = 128;
+/**
+ * No command is started while this many reply bytes are unread. It is large, because some clients send a whole pipeline
+ * before they read.
+ */
+const PAUSE_BYTES = 16 * MiB;
+/** A subscriber with more unread bytes than this is disconnected. */
+const SUBSCRIBER_BYTES_MAX = 32 * MiB;
+/** The time allowed for sending the last replies when the connection is closing. */
+const CLOSE_TIMEOUT_MS = 10_000;
+/**
+ * The socket stays open this long after the last reply. Closing it while the client is still sending could discard that
+ * reply.
+ */
+const LINGER_MS = 1_000;
+
+export class RedisConnection implements SessionConnection {
+  readonly address: string;
+  readonly certificate: string | undefined;
+  /** The memory that this connection's requests, replies and subscriptions use. */
+  memoryBytes = 0;
+  isClosed = false;
+  readonly #socket: Socket;
+  readonly #context: RedisContext;
+  readonly #session: Session;
+  readonly #onMemoryGrowth: () => void;
+  readonly #reader = new RequestReader();
+  readonly #queued: ParsedCommand[] = [];
+  /** One slot per reply, in sending order. A slot is empty until its command completes. */
+  readonly #replySlots: { reply: Reply | undefined }[] = [];
+  #activeOrdering: OrderingClass | undefined;
+  #inFlight = 0;
+  #queuedWrites = 0;
+  #requestBytes = 0;
+  #unreadBytes = 0;
+  #readerBytes = 0;
+  /**
+   * Set once no more requests are read. It is sent after the last reply, and is an empty string unless the client
+   * violated the protocol.
+   */
+  #finalReply: Reply | undefined;
+  #isEnding = false;
+  #isPumpScheduled = false;
+
+  /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
+  constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
+    this.certificate = authenticatedClientName(socket);
+    this.address = `${socket.remoteAddress}:${socket.remotePort}`;
+    this.#socket = socket;
+    this.#context = context;
+    this.#onMemoryGrowth = onMemoryGrowth;
+    this.#session = new Session(context, this, ++context.stats.opened);
+    context.sessions.add(this.#session);
+    socket.on('data', (chunk) => {
+      if (this.#session.caller === undefined) context.preAuth.onBytesReceived(this, chunk.length);
+      if (this.#finalReply === undefined) this.#reader.append(chunk);
+      this.#pump();
+    });
+    socket.on('end', () => this.#schedulePump());
+    socket.on('close', () => this.destroy());
+  }
+
+  push(message: Reply): void {
+    if (this.#isEnding) return;
+    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
+    else this.#reserveReplySlot()(message);
+  }
+
+  trackMemory(bytes: number): void {
+    if (this.isClosed) return;
+    this.memoryBytes += bytes;
+    this.#context.stats.memoryBytes += bytes;
+    if (bytes > 0) this.#onMemoryGrowth();
+  }
+
+  end(): void {
+    if (this.#isEnding) return;
+    this.#isEnding = true;
+    this.#finalReply ??= '';
+    this.#destroyAfter(CLOSE_TIMEOUT_MS);
+    this.#schedulePump();
+  }
+
+  evict(reason: string): void {
+    this.#context.stats.dropped++;
+    this.#context.logger.warn(`closing the connection of a Redis client: ${reason}`, {
+      client: this.address,
+      bytes: this.memoryBytes,
+    });
+    this.destroy();
+  }
+
+  destroy(): void {
+    if (this.isClosed) return;
+    this.trackMemory(-this.memoryBytes);
+    this.isClosed = true;
+    this.#isEnding = true;
+    this.#context.broker.unsubscribeAll(this.#session);
+    this.#context.sessions.delete(this.#session);
+    this.#context.preAuth.delete(this);
+    this.#session.caller?.close();
+    this.#replySlots.length = 0;
+    this.#socket.destroy();
+  }
+
+  #destroyAfter(ms: number): void {
+    const timer = this.#context.clock.after(ms, () => this.destroy());
+    this.#socket.once('close', () => timer.cancel());
+  }
+
+  /** Runs `#pump` on the next tick, so that replies which complete together are sent in one write. */
+  #schedulePump(): void {
+    if (this.#isPumpScheduled) return;
+    this.#isPumpScheduled = true;
+    process.nextTick(() => {
+      this.#isPumpScheduled = false;
+      this.#pump();
+    });
+  }
+
+  /** Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. */
+  readonly #pump = (): void => {
+    if (this.isClosed || this.#socket.writableEnded) return;
+    this.#sendReadyReplies();
+    const isFull = this.#parseRequests();
+    this.#startQueued();
+    const mustWait = (isFull || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
+    if (mustWait) this.#context.timeSlicer.defer(this.#pump);
+    if (isFull) this.#socket.pause();
+    else this.#socket.resume();
+    const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
+    if (!shouldClose || this.#replySlots.length > 0 || this.#unreadBytes > 0 || this.isClosed) return;
+    this.#isEnding = true;
+    this.#destroyAfter(LINGER_MS);
+    this.#socket.end(this.#finalReply ?? '', 'latin1');
+  };
+
+  /**
+   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full or the time slice is
+   * used up.
+   */
+  #parseRequests(): boolean {
+    try {
+      while (this.#finalReply === undefined) {
+        if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
+        if (this.#reader.memoryBytes > 0 && this.#context.timeSlicer.isExhausted) return true;
+        const args = this.#reader.next();
+        if (args === undefined) break;
+        const call = lookUpCommand(args);
+        this.#queued.push(call);
+        if (call.command?.ordering === 'write') this.#queuedWrites++;
+        this.#trackRequestBytes(estimateMemoryBytes(args));
+      }
+      if (this.#socket.readableEnded) this.#finalReply ??= '';
+    } catch (error) {
+      this.#finalReply = this.#errorToReply(error);
+    } finally {
+      this.trackMemory(this.#reader.memoryBytes - this.#readerBytes);
+      this.#readerBytes = this.#reader.memoryBytes;
+    }
+    return false;
+  }
+
+  /** Starts queued commands in order, until one of them has to wait. */
+  #startQueued(): void {
+    if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
+    let startedCount = 0;
+    for (const call of this.#queued) {
+      if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
+      const ordering = orderingFor(this.#session, call, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
+      if (!this.#canStart(ordering)) break;
+      if (call.command?.ordering === 'write') this.#queuedWrites--;
+      this.#run(call, ordering);
+      startedCount++;
+      if (this.#context.timeSlicer.isExhausted) break;
+    }
+    this.#queued.splice(0, startedCount);
+  }
+
+  #canStart(ordering: OrderingClass | undefined): boolean {
+    if (this.#activeOrdering === undefined) return true;
+    if (this.#activeOrdering === 'alone' || (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX))
+      return false;
+    return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
+  }
+
+  #run(call: ParsedCommand, ordering: OrderingClass | undefined): void {
+    const fillSlot = this.#reserveReplySlot();
+    const complete = (reply: Reply): void => {
+      if (ordering !== undefined && --this.#inFlight === 0) this.#activeOrdering = undefined;
+      if (reply.startsWith('-')) this.#context.stats.errors++;
+      this.#trackRequestBytes(-estimateMemoryBytes(call.args));
+      fillSlot(reply);
+    };
+    this.#context.stats.commands++;
+    if (ordering !== undefined) {
+      this.#activeOrdering = ordering;
+      this.#inFlight++;
+    }
+    try {
+      const reply = dispatch(this.#session, call, ordering);
+      if (typeof reply === 'string') complete(reply);
+      else reply.then(complete, (error) => complete(this.#errorToReply(error)));
+    } catch (error) {
+      complete(this.#errorToReply(error));
+    }
+  }
+
+  /** Reserves the next position in the reply order, and returns a function that fills it. */
+  #reserveReplySlot(): (reply: Reply) => void {
+    const slot: { reply: Reply | undefined } = { reply: undefined };
+    this.#replySlots.push(slot);
+    return (reply) => {
+      slot.reply = reply;
+      this.#session.caller?.recordBytesSent(reply.length);
+      this.#unreadBytes += reply.length;
+      this.trackMemory(reply.length);
+      this.#schedulePump();
+    };
+  }
+
+  #sendReadyReplies(): void {
+    let [text, count] = ['', 0];
+    for (const { reply } of this.#replySlots) {
+      if (reply === undefined || text.length > PAUSE_BYTES) break;
+      text += reply;
+      count++;
+    }
+    if (count === 0) return;
+    this.#replySlots.splice(0, count);
+    const bytes = text.length;
+    this.#socket.write(text, 'latin1', () => {
+      const wasPaused = this.#unreadBytes >= PAUSE_BYTES;
+      this.#unreadBytes -= bytes;
+      this.trackMemory(-bytes);
+      if (wasPaused || this.#finalReply !== undefined) this.#schedulePump();
+    });
+  }
+
+  #trackRequestBytes(bytes: number): void {
+    this.#requestBytes += bytes;
+    this.trackMemory(bytes);
+  }
+
+  #errorToReply(error: unknown): Reply {
+    const reply = errorReply(error);
+    if (reply === undefined) this.#context.logger.error('internal error in a Redis command', { error });
+    return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
+  }
+}

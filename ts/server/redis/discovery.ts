@@ -1,0 +1,36 @@
+// Finds the cluster's Redis listeners. Each node publishes the address of its own in its status.
+import { type HostPort, tryParseHostPort } from '../../transport/address.js';
+import type { RedisService } from './service.js';
+
+/** Short, because Redis clients use short timeouts for Sentinel requests. */
+const STATUS_TIMEOUT_MS = 500;
+
+export interface RedisStatusFields {
+  /** The address that the node advertises to Redis clients. */
+  readonly redisAddress: string;
+  readonly hasRedisSubscribers: boolean;
+}
+
+export interface RedisNode extends HostPort {
+  readonly nodeId: number;
+  readonly isSelf: boolean;
+  readonly isLeader: boolean;
+  /** True if the node has a known leader. */
+  readonly hasLeader: boolean;
+  readonly hasSubscribers: boolean;
+}
+
+/** Returns the nodes that have a Redis listener and respond in time, including this one. */
+export async function discoverRedisNodes(service: RedisService): Promise<RedisNode[]> {
+  const { nodes, leader } = await service.clusterStatus(STATUS_TIMEOUT_MS);
+  return nodes.flatMap(({ id: nodeId, redisAddress, hasRedisSubscribers, leader: knownLeader }) => {
+    const address = tryParseHostPort(String(redisAddress));
+    const info = {
+      nodeId,
+      isSelf: nodeId === service.nodeId,
+      isLeader: nodeId === leader,
+      hasLeader: knownLeader !== 0,
+    };
+    return address === null ? [] : [{ ...address, ...info, hasSubscribers: hasRedisSubscribers === true }];
+  });
+}

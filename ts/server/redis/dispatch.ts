@@ -1,0 +1,144 @@
+// Looks up the command of a request, checks that the client may run it, and executes it.
+import { EraftError } from '../../base/errors.js';
+import { argAt, type Command, type OrderingClass } from './command.js';
+import { CONNECTION_COMMANDS, NO_AUTH } from './connection-commands.js';
+import { GET_COMMAND, getThroughLog, KEY_COMMANDS } from './key-commands.js';
+import { KEYSPACE_COMMANDS } from './keyspace-commands.js';
+import { PUBSUB_COMMANDS } from './pubsub.js';
+import {
+  catchToReply,
+  lowerCaseArg,
+  OK,
+  type ReplyOrPromise,
+  throwRedisError,
+  throwWrongArity,
+  toByteString,
+} from './replies.js';
+import { type Args, REQUEST_BYTES_MAX } from './request-reader.js';
+import { SCRIPT_COMMANDS } from './scripts.js';
+import { SENTINEL_COMMANDS } from './sentinel.js';
+import type { Session } from './session.js';
+import { TRANSACTION_COMMANDS } from './transaction.js';
+
+export const COMMANDS: ReadonlyMap<string, Command> = new Map(
+  [
+    KEY_COMMANDS,
+    KEYSPACE_COMMANDS,
+    TRANSACTION_COMMANDS,
+    SCRIPT_COMMANDS,
+    PUBSUB_COMMANDS,
+    CONNECTION_COMMANDS,
+    SENTINEL_COMMANDS,
+  ].flatMap((commands) => Object.entries(commands)),
+);
+const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
+const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
+/** Quotas never reject these commands, because client and server must agree on whether a transaction is open. */
+const EXEMPT_FROM_LIMITS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
+const noPermissions = (): [] => [];
+const ALLOWED_WHILE_SUBSCRIBED = new Set([
+  'subscribe',
+  'psubscribe',
+  'unsubscribe',
+  'punsubscribe',
+  'ping',
+  'quit',
+  'reset',
+]);
+
+export interface ParsedCommand {
+  readonly name: string;
+  /** Undefined if the command is unknown. */
+  readonly command: Command | undefined;
+  readonly args: Args;
+}
+
+export function lookUpCommand(args: Args): ParsedCommand {
+  const first = lowerCaseArg(args[0]);
+  const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
+  return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), args };
+}
+
+/**
+ * Returns the ordering class in which a command runs, or undefined if it does not use the store now.
+ *
+ * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
+ *   read it would stall the pipeline for two round trips.
+ */
+export function orderingFor(
+  { transaction, context }: Session,
+  { command }: ParsedCommand,
+  isBetweenWrites: boolean,
+): OrderingClass | undefined {
+  if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+  if (transaction.isWatching || transaction.hasLocalCommands) return 'alone';
+  if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'alone';
+  if (command === GET_COMMAND && isBetweenWrites) return 'write';
+  // A message must follow the writes that it may announce. With a single shard, the log already guarantees that order.
+  if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
+  return command.ordering;
+}
+
+/** Validates and executes a command, and audits it if required. @throws RedisError, EraftError */
+export function dispatch(session: Session, call: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
+  const { transaction } = session;
+  const { name, args } = call;
+  let command: Command;
+  try {
+    command = validateCall(session, call);
+  } catch (error) {
+    transaction.markFailed();
+    // A pipelined EXEC may follow, and must not run unguarded.
+    if (name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
+    throw error;
+  }
+  if (command.isAudited !== true) return execute(session, command, args, ordering);
+  const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
+  return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
+    logOutcome?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
+    return reply;
+  });
+}
+
+function execute(session: Session, command: Command, args: Args, ordering: OrderingClass | undefined): ReplyOrPromise {
+  const { transaction } = session;
+  if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, args);
+  if (command === GET_COMMAND && ordering === 'write') return getThroughLog(session, args);
+  const { run, replicated } = command;
+  if (replicated !== undefined && (run === undefined || transaction.isWatching)) {
+    const request = replicated(session, args);
+    if (run === undefined || transaction.watchedStampsFor(request.keys)?.length) return session.runReplicated(request);
+  }
+  return run?.(session, args) ?? OK;
+}
+
+function validateCall(session: Session, { name, command, args }: ParsedCommand): Command {
+  if (command === undefined) return rejectUnknownCommand(args);
+  const { arity, permissions = noPermissions } = command;
+  if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
+  if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
+  const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  const rejection = EXEMPT_FROM_LIMITS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
+  if (rejection !== undefined) throw rejection;
+  if (session.isInSubscriberMode && !ALLOWED_WHILE_SUBSCRIBED.has(name))
+    throwRedisError(
+      `ERR Can't execute '${name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
+    );
+  if (command.inMulti === 'refused' && session.transaction.isOpen)
+    throwRedisError('ERR Command not allowed inside a transaction');
+  return command;
+}
+
+function rejectUnknownCommand(args: Args): never {
+  if (args.length === 0) throwRedisError(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
+  const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
+  const first = lowerCaseArg(args[0]);
+  if (WITH_SUBCOMMANDS.has(first))
+    return args.length === 1
+      ? throwWrongArity(first)
+      : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/redis.md.`);
+  const quotedArgs = args.slice(1, 8).map((arg) => `${quoted(arg)} `);
+  return throwRedisError(
+    `ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`,
+  );
+}

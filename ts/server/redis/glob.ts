@@ -1,0 +1,67 @@
+// Glob patterns for KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and `\`. Scripts use
+// native/core/src/redis/glob.rs instead.
+import { LIMITS } from '../../base/limits.js';
+import { throwRedisError } from './replies.js';
+
+/**
+ * Limits the pattern's length from its first star on, because backtracking may compare that part with every byte of a
+ * key.
+ */
+const BYTES_FROM_STAR_MAX = 256;
+
+/** Returns `pattern`. @throws RedisError if it is too long. */
+export function validatePattern(pattern: string): string {
+  const star = pattern.indexOf('*');
+  if (pattern.length <= LIMITS.keyBytesMax && (star < 0 || pattern.length - star <= BYTES_FROM_STAR_MAX))
+    return pattern;
+  return throwRedisError(
+    `ERR a pattern may have at most ${LIMITS.keyBytesMax} bytes, and at most ${BYTES_FROM_STAR_MAX} from its first * on`,
+  );
+}
+
+/** Returns the part before the first special character, which is a prefix of every match. */
+export function literalPrefix(pattern: string): string {
+  return pattern.slice(0, pattern.search(/[*?[\\]|$/));
+}
+
+/** Backtracks only to the most recent star, so the time is at most the product of both lengths. */
+export function matchesGlob(pattern: string, text: string): boolean {
+  let [patternIndex, afterLastStar, backtrackIndex] = [0, -1, 0];
+  for (let textIndex = 0; textIndex < text.length; ) {
+    if (pattern[patternIndex] === '*') {
+      afterLastStar = ++patternIndex;
+      backtrackIndex = textIndex;
+      if (patternIndex === pattern.length) return true;
+      continue;
+    }
+    patternIndex = matchItem(pattern, patternIndex, text.charAt(textIndex++));
+    if (patternIndex >= 0) continue;
+    if (afterLastStar < 0) return false;
+    patternIndex = afterLastStar;
+    textIndex = ++backtrackIndex;
+  }
+  while (pattern[patternIndex] === '*') patternIndex++;
+  return patternIndex >= pattern.length;
+}
+
+/**
+ * Matches one pattern item (a literal, `?` or a class) against `byte`. Returns the index after the item, or -1 on a
+ * mismatch.
+ */
+function matchItem(pattern: string, patternIndex: number, byte: string): number {
+  const skipEscape = (index: number): number =>
+    pattern[index] === '\\' && index + 1 < pattern.length ? index + 1 : index;
+  if (pattern[patternIndex] === '?') return patternIndex + 1;
+  if (pattern[patternIndex] !== '[')
+    return pattern[skipEscape(patternIndex)] === byte ? skipEscape(patternIndex) + 1 : -1;
+  const isPositiveClass = pattern[patternIndex + 1] !== '^';
+  let [index, isInClass] = [patternIndex + (isPositiveClass ? 1 : 2), false];
+  while (index < pattern.length && pattern[index] !== ']') {
+    const from = skipEscape(index);
+    const to = from === index && pattern[index + 1] === '-' && index + 2 < pattern.length ? index + 2 : from;
+    const [a, b] = [pattern.charAt(from), pattern.charAt(to)];
+    isInClass ||= (a <= byte && byte <= b) || (b <= byte && byte <= a);
+    index = to + 1;
+  }
+  return isInClass === isPositiveClass ? index + 1 : -1;
+}

@@ -1,0 +1,214 @@
+// Commands on individual keys. native/core/src/redis implements their semantics. This file defines which arguments are
+// keys, and the fast paths that bypass that interpreter.
+import { EraftError } from '../../base/errors.js';
+import { LIMITS, MiB } from '../../base/limits.js';
+import { keyPermission } from '../../kv/auth/access-control.js';
+import { argAt, type Command, type Commands } from './command.js';
+import {
+  array,
+  bulk,
+  integer,
+  nil,
+  OK,
+  parseIntegerReply,
+  type Reply,
+  type ReplyOrPromise,
+  throwRedisError,
+  toByteString,
+} from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+import { isValidKey } from './store.js';
+
+/** The size limit of replies such as those of MGET and KEYS. */
+const REPLY_BYTES_MAX = 64 * MiB;
+
+/** The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes. */
+const DELETION_BYTES_MAX = 750_000;
+
+const firstArg = (args: Args): Args => args.slice(1, 2);
+const firstTwoArgs = (args: Args): Args => args.slice(1, 3);
+const allArgs = (args: Args): Args => args.slice(1);
+const pairKeys = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
+
+function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
+  return {
+    arity,
+    ordering: 'write',
+    permissions: (args) => keysOf(args).map((key) => keyPermission(right, key)),
+    replicated: (_, args) => ({ args, keys: keysOf(args) }),
+  };
+}
+
+/** A read that is executed through the Raft log, because only the state machine has the log time. */
+const replicatedReadCommand = (arity: number): Command => writeCommand(arity, firstArg, 'read');
+
+function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
+  return { ...writeCommand(arity, allArgs, 'read'), ordering: 'read', run };
+}
+
+function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
+  return readCommand(2, ({ context, resp3 }, args) => {
+    const key = argAt(args, 1);
+    return isValidKey(key) ? context.store.get(key).then((value) => reply(value, resp3)) : reply(undefined, resp3);
+  });
+}
+
+const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
+  value === undefined ? nil(resp3) : bulk(toByteString(value));
+
+export const GET_COMMAND = singleKeyReadCommand(valueReply);
+
+/**
+ * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the reply was
+ * omitted for its size, reads the key again and accepts the value only if it has not changed since.
+ */
+export async function getThroughLog({ context: { store }, resp3 }: Session, args: Args): Promise<Reply> {
+  const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
+    if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
+  });
+  if (result?.isReplyOmitted === false) return result.replies().join('');
+  const entry = result && (await store.getEntry(argAt(args, 1)));
+  if (result !== undefined && entry !== undefined && entry.revision < result.revision)
+    return valueReply(entry.value, resp3);
+  return throwRedisError('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
+}
+
+function set(session: Session, args: Args): ReplyOrPromise {
+  const [key, value] = [argAt(args, 1), argAt(args, 2)];
+  const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
+  return isPlain ? session.context.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
+}
+
+const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
+  EraftError.is(error) && codes.includes(error.code);
+
+/** Reads the keys atomically if they fit into one request and response, and splits them in halves otherwise. */
+async function readKeys(
+  session: Session,
+  keys: Args,
+  onValue: (key: Buffer, value: Uint8Array) => void,
+): Promise<void> {
+  const read = async (subset: Args): Promise<void> => {
+    try {
+      const entries = await session.context.store.getMany(subset);
+      for (const [i, entry] of entries.entries()) if (entry !== undefined) onValue(argAt(subset, i), entry.value);
+    } catch (error) {
+      if (
+        subset.length === 1 ||
+        session.connection.isClosed ||
+        !hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')
+      )
+        throw error;
+      await read(subset.slice(0, subset.length >> 1));
+      await read(subset.slice(subset.length >> 1));
+    }
+  };
+  await read(keys.filter(isValidKey));
+}
+
+/**
+ * Runs `build` for a reply that needs many reads. Each value passed to `encodeValue` counts against the connection's
+ * memory and REPLY_BYTES_MAX until `build` ends.
+ */
+export async function withReplyAccounting(
+  { connection }: Session,
+  build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>,
+): Promise<Reply> {
+  let [accountedBytes, isFinished] = [0, false];
+  try {
+    return await build((bytes) => {
+      if (accountedBytes > REPLY_BYTES_MAX || connection.isClosed || isFinished)
+        throwRedisError(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
+      const reply = bulk(toByteString(bytes));
+      accountedBytes += reply.length;
+      connection.trackMemory(reply.length);
+      return reply;
+    });
+  } finally {
+    isFinished = true;
+    connection.trackMemory(-accountedBytes);
+  }
+}
+
+function getMany(session: Session, args: Args): Promise<Reply> {
+  return withReplyAccounting(session, async (encodeValue) => {
+    const values = new Map<Buffer, Reply>();
+    await readKeys(session, allArgs(args), (key, value) => values.set(key, encodeValue(value)));
+    return array(allArgs(args).map((key) => values.get(key) ?? nil(session.resp3)));
+  });
+}
+
+async function exists(session: Session, args: Args): Promise<Reply> {
+  let count = 0;
+  await readKeys(session, allArgs(args), () => count++);
+  return integer(count);
+}
+
+/**
+ * Implements DEL. It is atomic unless the keys exceed the size of a cross-shard transaction, in which case they are
+ * deleted in chunks.
+ */
+async function remove(session: Session, args: Args): Promise<Reply> {
+  const chunks: Buffer[][] = [];
+  let remainingBytes = 0;
+  for (const key of allArgs(args)) {
+    if (remainingBytes <= 0) {
+      chunks.push([]);
+      remainingBytes = DELETION_BYTES_MAX;
+    }
+    chunks.at(-1)?.push(key);
+    remainingBytes -= Math.max(key.length, 50);
+  }
+  const deletions = chunks.map((keys) => session.runReplicated({ args: [argAt(args, 0), ...keys], keys }));
+  let count = 0;
+  for (const deletion of await Promise.allSettled(deletions)) {
+    if (deletion.status === 'fulfilled') count += parseIntegerReply(deletion.value);
+    else if (deletions.length === 1) throw deletion.reason;
+    else
+      throwRedisError(`UNCERTAIN some of the keys may have been deleted before this error: ${deletion.reason.message}`);
+  }
+  return integer(count);
+}
+
+export const KEY_COMMANDS: Commands = {
+  get: GET_COMMAND,
+  strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
+  type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
+  mget: readCommand(-2, getMany),
+  exists: readCommand(-2, exists),
+  touch: readCommand(-2, exists),
+  getrange: replicatedReadCommand(4),
+  substr: replicatedReadCommand(4),
+  ttl: replicatedReadCommand(2),
+  pttl: replicatedReadCommand(2),
+  expiretime: replicatedReadCommand(2),
+  pexpiretime: replicatedReadCommand(2),
+  set: { ...writeCommand(-3), run: set },
+  setnx: writeCommand(3),
+  setex: writeCommand(4),
+  psetex: writeCommand(4),
+  getset: writeCommand(3),
+  getdel: writeCommand(2),
+  getex: writeCommand(-2),
+  mset: writeCommand(-3, pairKeys),
+  msetnx: writeCommand(-3, pairKeys),
+  append: writeCommand(3),
+  setrange: writeCommand(4),
+  incr: writeCommand(2),
+  decr: writeCommand(2),
+  incrby: writeCommand(3),
+  decrby: writeCommand(3),
+  incrbyfloat: writeCommand(3),
+  del: { ...writeCommand(-2, allArgs), run: remove },
+  unlink: { ...writeCommand(-2, allArgs), run: remove },
+  delex: writeCommand(-2),
+  rename: writeCommand(3, firstTwoArgs),
+  renamenx: writeCommand(3, firstTwoArgs),
+  copy: writeCommand(-3, firstTwoArgs),
+  expire: writeCommand(-3),
+  pexpire: writeCommand(-3),
+  expireat: writeCommand(-3),
+  pexpireat: writeCommand(-3),
+  persist: writeCommand(2),
+};

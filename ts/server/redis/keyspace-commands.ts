@@ -1,0 +1,133 @@
+// Commands on the whole key space, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
+
+import { randomInt } from 'node:crypto';
+import { fromLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { KiB } from '../../base/limits.js';
+import { parseRange } from '../../client/range.js';
+import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
+import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
+import { withReplyAccounting } from './key-commands.js';
+import {
+  array,
+  bulk,
+  integer,
+  lowerCaseArg,
+  OK,
+  parseInteger,
+  type Reply,
+  SYNTAX_ERROR,
+  throwRedisError,
+  toByteString,
+} from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+
+const PAGE_BYTES = 32 * KiB;
+const COUNT_DEFAULT = 10;
+const COUNT_MAX = 10_000;
+const FLUSH_BATCH_KEYS = 10_000;
+
+/** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
+async function* scanKeyPages(
+  { context, connection }: Session,
+  pattern: string,
+  options: { gt?: Buffer; limit?: number } = {},
+) {
+  const prefix = fromLatin1(literalPrefix(validatePattern(pattern)));
+  for await (const page of context.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
+    if (connection.isClosed) return;
+    yield page.map(({ key }) => key);
+  }
+}
+
+async function filterMatches({ context }: Session, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
+  const found: Uint8Array[] = [];
+  await context.timeSlicer.forEach(page.values(), (key) => matchesGlob(pattern, toByteString(key)) && found.push(key));
+  return found;
+}
+
+function keys(session: Session, args: Args): Promise<Reply> {
+  return withReplyAccounting(session, async (encodeValue) => {
+    const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
+    for await (const page of scanKeyPages(session, pattern))
+      found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
+    return array(found);
+  });
+}
+
+function parseScanOptions(args: Args): { pattern: string; limit: number; type: string } {
+  if (!/^\d{1,20}$/.test(lowerCaseArg(args[1]))) throwRedisError('ERR invalid cursor');
+  const options = { pattern: '*', limit: COUNT_DEFAULT, type: 'string' };
+  for (let index = 2; index < args.length; index += 2) {
+    const [name, value] = [lowerCaseArg(args[index]), args[index + 1] ?? throwRedisError(SYNTAX_ERROR)];
+    if (name === 'match') options.pattern = toByteString(value);
+    else if (name === 'type') options.type = lowerCaseArg(value);
+    else if (name === 'count' && parseInteger(value) > 0) options.limit = Math.min(parseInteger(value), COUNT_MAX);
+    else throwRedisError(SYNTAX_ERROR);
+  }
+  return options;
+}
+
+/**
+ * Redis clients require a numeric cursor, so it is a random id under which this node caches the last key. An unknown
+ * cursor restarts the scan, which is allowed because SCAN may return a key twice but must not miss one.
+ */
+function scan(session: Session, args: Args): Promise<Reply> {
+  return withReplyAccounting(session, async (encodeValue) => {
+    const { pattern, limit, type } = parseScanOptions(args);
+    const { cursors } = session.context;
+    const gt = cursors.get(toByteString(args[1]));
+    const found: Reply[] = [];
+    let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
+    for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
+      found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
+      for (const key of page) {
+        if (--remaining > 0) continue;
+        cursor = String(randomInt(1, 2 ** 48));
+        cursors.add(cursor, key);
+      }
+    }
+    return array([bulk(cursor), array(found)]);
+  });
+}
+
+async function dbSize(session: Session): Promise<Reply> {
+  let count = 0;
+  for await (const page of scanKeyPages(session, '*')) count += page.length;
+  return integer(count);
+}
+
+async function flush({ context }: Session, args: Args): Promise<Reply> {
+  if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
+  const deleteBatch = async (): Promise<boolean> =>
+    (await context.store.deleteRange({ gte: '', limit: FLUSH_BATCH_KEYS })).count === FLUSH_BATCH_KEYS;
+  const throwPartialFailure = (cause: Error): never => {
+    throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
+      cause,
+    });
+  };
+  for (let mayHaveMore = await deleteBatch(); mayHaveMore; )
+    mayHaveMore = await deleteBatch().catch(throwPartialFailure);
+  return OK;
+}
+
+function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
+  const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));
+  return {
+    ordering: 'alone',
+    permissions: (args) => [{ right: 'read', keys: parseRange({ prefix: prefix(args) }) }],
+    replicated: (_, args) => ({ args, keys: [prefix(args)] }),
+  };
+}
+
+const ALL_KEYS_COMMAND = patternCommand(() => '*');
+const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flush };
+
+export const KEYSPACE_COMMANDS: Commands = {
+  keys: { ...patternCommand((args) => toByteString(args[1])), arity: 2, run: keys },
+  scan: { ...patternCommand((args) => parseScanOptions(args).pattern), arity: -2, run: scan },
+  dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: dbSize },
+  flushdb: FLUSH,
+  flushall: FLUSH,
+};

@@ -1,0 +1,62 @@
+// Translates changes to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
+import type { RawChange } from '../../client/watch/change-log.js';
+import { CHANGE } from '../../proto/change-frames.js';
+import { throwRedisError, toByteString } from './replies.js';
+
+/** Each event name is prefixed with the letter of its class in `notify-keyspace-events`. */
+const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
+  [CHANGE.put]: ['$set'],
+  [CHANGE.delete]: ['gdel'],
+  [CHANGE.touch]: ['gexpire'],
+};
+/** The numbers are the values of `Event` in native/core/src/redis/mod.rs. */
+const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
+  1: ['xexpired'],
+  2: ['$set', 'gexpire'],
+  3: ['$incrby'],
+  4: ['$incrbyfloat'],
+  5: ['$append'],
+  6: ['$setrange'],
+  7: ['grename_from'],
+  8: ['grename_to'],
+  9: ['gcopy_to'],
+  10: ['gpersist'],
+};
+const EVENT_CLASSES = 'g$lshzxetd';
+const VALID_FLAGS = [...`${EVENT_CLASSES}nKEm`];
+
+export const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch);
+export const EVENT_PREFIX = '__key';
+
+export class KeyspaceEvents {
+  /**
+   * False until CONFIG SET is used on this node. Until then all events are enabled, but only for subscriptions that
+   * start with `__`. A client that fails over to another node therefore keeps its notifications without repeating the
+   * setting.
+   */
+  isConfigured = false;
+  #flags = `${EVENT_CLASSES}KE`;
+
+  get setting(): string {
+    return this.#flags.replace(EVENT_CLASSES, 'A');
+  }
+
+  /** Applies a value of `notify-keyspace-events`. @throws RedisError if it contains an unknown flag. */
+  configure(setting: string): void {
+    const requested = new Set(setting);
+    if (requested.delete('A')) for (const flag of EVENT_CLASSES) requested.add(flag);
+    const validFlags = VALID_FLAGS.filter((flag) => requested.has(flag));
+    if (validFlags.length < requested.size)
+      throwRedisError(`ERR CONFIG SET failed: the valid event flags are A${VALID_FLAGS.join('')}`);
+    this.#flags = validFlags.join('');
+    this.isConfigured = true;
+  }
+
+  *notificationsFor({ kind, cause, key }: RawChange): Iterable<[channel: string, message: string]> {
+    for (const event of EVENTS_BY_CAUSE[cause] ?? EVENTS_BY_KIND[kind] ?? []) {
+      if (!this.#flags.includes(event.charAt(0))) continue;
+      if (this.#flags.includes('K')) yield [`__keyspace@0__:${toByteString(key)}`, event.slice(1)];
+      if (this.#flags.includes('E')) yield [`__keyevent@0__:${event.slice(1)}`, toByteString(key)];
+    }
+  }
+}

@@ -1,0 +1,81 @@
+// Computes PUBSUB NUMSUB across all nodes. socket.io needs the cluster-wide count, because it waits for that many
+// servers to respond. The query and its responses are themselves pub/sub messages.
+
+import { randomUUID } from 'node:crypto';
+import { fromLatin1 } from '../../base/bytes.js';
+import type { ChangeFeed } from './change-feed.js';
+import { discoverRedisNodes } from './discovery.js';
+import { throwRedisError } from './replies.js';
+import type { RedisService } from './service.js';
+import type { RedisStore } from './store.js';
+
+/**
+ * The internal channel. A query is `ask ID CHANNEL…`, with the channels in hex, and a response is `tell ID NODE
+ * COUNT…`.
+ */
+export const NUMSUB_CHANNEL = '\0eraft:numsub';
+/** A node that does not respond within this time is left out of the count. */
+const RESPONSE_TIMEOUT_MS = 2_000;
+const CHANNELS_MAX = 10_000;
+const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
+
+export class ClusterNumsub {
+  readonly #service: RedisService;
+  readonly #store: RedisStore;
+  readonly #feed: ChangeFeed;
+  readonly #countLocal: (channel: string) => number;
+  readonly #pendingQueries = new Map<string, (response: number[]) => void>();
+
+  constructor(service: RedisService, store: RedisStore, feed: ChangeFeed, countLocal: (channel: string) => number) {
+    this.#service = service;
+    this.#store = store;
+    this.#feed = feed;
+    this.#countLocal = countLocal;
+  }
+
+  async count(channels: readonly string[]): Promise<number[]> {
+    if (channels.length > CHANNELS_MAX) throwRedisError(TOO_MANY_CHANNELS);
+    const others = (await discoverRedisNodes(this.#service)).filter(
+      (redisNode) => !redisNode.isSelf && redisNode.hasSubscribers,
+    );
+    const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
+    let sums = channels.map(this.#countLocal);
+    if (pendingNodes.size === 0) return sums;
+    const id = randomUUID();
+    let finish = (): void => undefined;
+    const finished = new Promise<void>((resolve) => {
+      finish = resolve;
+    });
+    this.#pendingQueries.set(id, ([nodeId = 0, ...counts]) => {
+      if (pendingNodes.delete(nodeId)) sums = sums.map((sum, i) => sum + ((counts[i] ?? 0) >>> 0));
+      if (pendingNodes.size === 0) finish();
+    });
+    this.#feed.retain();
+    try {
+      await this.#feed.started();
+      await this.#publish(['ask', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
+      const timer = this.#store.deps.clock.after(RESPONSE_TIMEOUT_MS, finish);
+      await finished;
+      timer.cancel();
+      return sums;
+    } finally {
+      this.#feed.release();
+      this.#pendingQueries.delete(id);
+    }
+  }
+
+  onMessage(message: string): void {
+    // untrusted: clients can publish to this channel
+    const [kind, id = '', ...fields] = message.split(' ', 3 + CHANNELS_MAX);
+    if (kind === 'tell') this.#pendingQueries.get(id)?.(fields.map(Number));
+    if (kind !== 'ask' || this.#pendingQueries.has(id)) return;
+    const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
+    this.#publish(['tell', id, this.#service.nodeId, ...counts]).catch(() => undefined); // the querying node times out
+  }
+
+  async #publish(fields: readonly (string | number)[]): Promise<void> {
+    const commands = [['publish', NUMSUB_CHANNEL, fields.join(' ')].map(fromLatin1)];
+    const result = await this.#store.run({ commands, keys: [], resp3: false });
+    if (result.replies()[0]?.startsWith('-')) throwRedisError(TOO_MANY_CHANNELS);
+  }
+}

@@ -1,0 +1,109 @@
+// The pub/sub commands. For authorization, a channel is treated as the key with the same name.
+import { fromLatin1 } from '../../base/bytes.js';
+import { LIMITS } from '../../base/limits.js';
+import { parseRange } from '../../client/range.js';
+import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
+import { mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
+import { argAt, type Command, type Commands, requireReadAll } from './command.js';
+import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
+import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
+
+const KEYSPACE_PREFIX = '__keyspace@0__:';
+/** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
+const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
+
+/**
+ * A key's `__keyspace` channel requires read access to that key. `__keyevent` channels reveal all keys, so they require
+ * read access to all of them.
+ */
+function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
+  if (SENTINEL_CHANNELS.test(name)) return [];
+  if (!name.startsWith(KEYSPACE_PREFIX) && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
+  const key = name.startsWith(KEYSPACE_PREFIX) ? name.slice(KEYSPACE_PREFIX.length) : name;
+  if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
+  return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
+}
+
+function subscribeCommand(commandName: string, kind: SubscriptionKind): Command {
+  return {
+    arity: -2,
+    ordering: 'subscribe',
+    inMulti: 'refused',
+    permissions: (args) => args.slice(1).flatMap((name) => subscriptionPermissions(kind, toByteString(name))),
+    async run(session, args) {
+      const names = args.slice(1).map(toByteString);
+      if (kind === 'pattern') names.forEach(validatePattern);
+      if (names.some(({ length }) => length > CHANNEL_BYTES_MAX))
+        throwRedisError('ERR channel exceeds maximum allowed size');
+      const subscribed = session.context.broker.subscribe(session, kind, names, session.lastSubscribe);
+      session.lastSubscribe = subscribed.catch(() => undefined);
+      const counts = await subscribed;
+      return names
+        .map((name, i) => push(session.resp3, [bulk(commandName), bulk(name), integer(counts[i] ?? 0)]))
+        .join('');
+    },
+  };
+}
+
+function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Command {
+  return {
+    arity: -1,
+    inMulti: 'refused',
+    run(session, args) {
+      const names = args.length > 1 ? args.slice(1).map(toByteString) : [...session.subscribed[kind]];
+      const confirm = (name: string): string =>
+        push(session.resp3, [bulk(commandName), name, integer(session.subscriptions)]);
+      const replies = names.map((name) => {
+        session.context.broker.unsubscribe(session, kind, name);
+        return confirm(bulk(name));
+      });
+      return replies.join('') || confirm(nil(session.resp3));
+    },
+  };
+}
+
+export const PUBSUB_COMMANDS: Commands = {
+  subscribe: subscribeCommand('subscribe', 'channel'),
+  psubscribe: subscribeCommand('psubscribe', 'pattern'),
+  unsubscribe: unsubscribeCommand('unsubscribe', 'channel'),
+  punsubscribe: unsubscribeCommand('punsubscribe', 'pattern'),
+  publish: {
+    arity: 3,
+    ordering: 'publish',
+    permissions: (args) => [keyPermission('write', argAt(args, 1))],
+    replicated: ({ context }, args) => ({
+      args,
+      keys: [],
+      postProcess: () => context.broker.countReceivers(toByteString(args[1])).then(integer),
+    }),
+  },
+  'pubsub|numsub': {
+    arity: -2,
+    ordering: 'read',
+    permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
+    async run({ context }, args) {
+      const channels = args.slice(2).map(toByteString);
+      const counts = await context.broker.numsub.count(channels);
+      return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
+    },
+  },
+  'pubsub|numpat': {
+    arity: 2,
+    permissions: () => [OBSERVE],
+    run: ({ context }) => integer(context.broker.names('pattern').length),
+  },
+  'pubsub|channels': {
+    arity: -2,
+    ordering: 'alone',
+    permissions: requireReadAll,
+    async run({ context }, args) {
+      const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
+      const found: Reply[] = [];
+      await context.timeSlicer.forEach(
+        context.broker.names('channel').values(),
+        (name) => matchesGlob(pattern, name) && found.push(bulk(name)),
+      );
+      return array(found);
+    },
+  },
+};

@@ -1,0 +1,76 @@
+// Encodes RESP replies. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per
+// byte.
+import { toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+
+/** A RESP-encoded reply. */
+export type Reply = string;
+export type ReplyOrPromise = Reply | Promise<Reply>;
+
+export const OK: Reply = '+OK\r\n';
+
+export function toByteString(bytes: Uint8Array | undefined): string {
+  return bytes === undefined ? '' : toLatin1(bytes);
+}
+
+/** Returns the first 128 bytes of a command or option name in lower case. */
+export const lowerCaseArg = (arg: Buffer | undefined): string => arg?.toString('latin1', 0, 128).toLowerCase() ?? '';
+
+export const integer = (number: number): Reply => `:${number}\r\n`;
+export const parseIntegerReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
+export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
+export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
+export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;
+export const push = (resp3: boolean, items: readonly Reply[]): Reply =>
+  `${resp3 ? '>' : '*'}${items.length}\r\n${items.join('')}`;
+
+export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Reply {
+  const pairs = Object.entries(fields).map(([name, value]) => bulk(name) + value);
+  return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
+}
+
+/**
+ * An error that is sent to the client as is. Its message starts with an upper-case code, such as ERR, that clients
+ * match on.
+ */
+export class RedisError extends Error {}
+
+export function throwRedisError(message: string): never {
+  throw new RedisError(message);
+}
+
+export const SYNTAX_ERROR = 'ERR syntax error';
+
+export function throwWrongArity(name: string): never {
+  return throwRedisError(`ERR wrong number of arguments for '${name}' command`);
+}
+
+export function parseInteger(arg: Buffer | undefined): number {
+  const text = lowerCaseArg(arg);
+  return /^(0|-?[1-9]\d{0,18})$/.test(text)
+    ? Number(text)
+    : throwRedisError('ERR value is not an integer or out of range');
+}
+
+/** Encodes a RedisError or EraftError as a reply. Returns undefined for any other exception, which indicates a bug. */
+export function errorReply(error: unknown): Reply | undefined {
+  const errorLine = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
+  if (error instanceof RedisError) return errorLine(error.message);
+  if (!EraftError.is(error)) return undefined;
+  return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
+}
+
+function errorPrefix({ code, outcome, retryable }: EraftError): string {
+  if (outcome === 'unknown') return 'UNCERTAIN';
+  if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
+  return retryable ? 'TRYAGAIN' : 'ERR';
+}
+
+/** Calls `run` and converts a RedisError or EraftError to an error reply. Other exceptions propagate. */
+export async function catchToReply(run: () => ReplyOrPromise): Promise<Reply> {
+  try {
+    return await run();
+  } catch (error) {
+    return errorReply(error) ?? Promise.reject(error);
+  }
+}

@@ -1,0 +1,172 @@
+// Splits the bytes of a connection into requests.
+//
+// redis-parser does the decoding, but it was designed for replies and trusts every length and nesting depth. It is
+// therefore given only complete requests whose lengths were validated here. Inline commands, as typed in telnet, are
+// parsed here.
+
+import Parser from 'redis-parser';
+import { fromLatin1 } from '../../base/bytes.js';
+import { KiB, LIMITS, MiB } from '../../base/limits.js';
+import { throwRedisError } from './replies.js';
+
+/** A command name and its arguments. An empty array stands for a request that was skipped because it was too large. */
+export type Args = readonly Buffer[];
+
+export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
+/** The largest lengths that Redis accepts. Larger ones are protocol errors. */
+const ARGS_MAX = 2 ** 31 - 1;
+const ARG_BYTES_MAX = 512 * MiB;
+const LINE_BYTES_MAX = 64 * KiB;
+const DIGITS_MAX = 11;
+const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
+const EMPTY = Buffer.alloc(0);
+
+export class RequestReader {
+  readonly #parser: Parser;
+  /**
+   * The received bytes, followed in memory by `#spareCapacity` unused ones. They are never overwritten, because parsed
+   * arguments point into them.
+   */
+  #buffer: Buffer = EMPTY;
+  #spareCapacity = 0;
+  /**
+   * The offsets at which the current request starts, and up to which it is validated. The latter may lie beyond the
+   * received bytes.
+   */
+  #requestStart = 0;
+  #checkedUpTo = 0;
+  /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
+  #argsRemaining: number | undefined;
+  #isTooLarge = false;
+  #parsedArgs: Args = [];
+
+  constructor() {
+    this.#parser = new Parser({
+      returnBuffers: true,
+      returnReply: (args: Args) => {
+        this.#parsedArgs = args;
+      },
+      returnError: (error) => throwProtocolError(error.message),
+    });
+  }
+
+  get memoryBytes(): number {
+    return this.#buffer.length + this.#spareCapacity;
+  }
+
+  append(chunk: Buffer): void {
+    const keepFrom = Math.min(this.#isTooLarge ? this.#checkedUpTo : this.#requestStart, this.#buffer.length);
+    const keptBytes = this.#buffer.length - keepFrom;
+    const length = keptBytes + chunk.length;
+    if (keptBytes === 0) {
+      [this.#buffer, this.#spareCapacity] = [chunk, 0];
+    } else if (chunk.length <= this.#spareCapacity) {
+      this.#buffer = Buffer.from(this.#buffer.buffer, this.#buffer.byteOffset + keepFrom, length);
+      this.#spareCapacity -= chunk.copy(this.#buffer, keptBytes);
+    } else {
+      this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
+      this.#spareCapacity = keptBytes;
+    }
+    this.#requestStart -= keepFrom;
+    this.#checkedUpTo -= keepFrom;
+  }
+
+  /**
+   * Returns the next request, or undefined if it is not yet complete.
+   *
+   * @throws RedisError on a protocol violation, after which the reader is unusable.
+   */
+  next(): Args | undefined {
+    while (this.#argsRemaining === undefined) {
+      if (this.#requestStart === this.#buffer.length) {
+        this.append(EMPTY);
+        return undefined;
+      }
+      if (this.#buffer[this.#requestStart] !== STAR) {
+        const args = this.#readInline();
+        if (args?.length !== 0) return args;
+        continue;
+      }
+      const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
+      if (count === undefined) return undefined;
+      if (count > 0) this.#argsRemaining = count;
+      else this.#requestStart = this.#checkedUpTo;
+    }
+    for (; this.#argsRemaining > 0; this.#argsRemaining--) {
+      if (this.#checkedUpTo >= this.#buffer.length) return undefined;
+      if (this.#buffer[this.#checkedUpTo] !== DOLLAR)
+        throwProtocolError(
+          `expected '$', got '${this.#buffer.toString('latin1', this.#checkedUpTo, this.#checkedUpTo + 1)}'`,
+        );
+      const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
+      if (length === undefined) return undefined;
+      this.#checkedUpTo += length + 2;
+      this.#isTooLarge ||= this.#checkedUpTo - this.#requestStart > REQUEST_BYTES_MAX;
+    }
+    return this.#checkedUpTo > this.#buffer.length ? undefined : this.#decode();
+  }
+
+  #decode(): Args {
+    if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#checkedUpTo));
+    const args = this.#parsedArgs;
+    this.#parsedArgs = [];
+    this.#requestStart = this.#checkedUpTo;
+    this.#argsRemaining = undefined;
+    this.#isTooLarge = false;
+    return args;
+  }
+
+  /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
+  #readLength(label: string, min: number, max: number): number | undefined {
+    const bytes = this.#buffer;
+    const isNegative = min < 0 && bytes[this.#checkedUpTo + 1] === MINUS;
+    const first = this.#checkedUpTo + (isNegative ? 2 : 1);
+    let number = 0;
+    for (let index = first; index + 1 < bytes.length; index++) {
+      if (index > first && bytes[index] === CR && bytes[index + 1] === LF) {
+        this.#checkedUpTo = index + 2;
+        return isNegative ? -number : number;
+      }
+      const digit = (bytes[index] ?? 0) - ZERO;
+      number = 10 * number + digit;
+      if (digit < 0 || digit > 9 || number > max || index - first > DIGITS_MAX)
+        throwProtocolError(`invalid ${label} length`);
+    }
+    return undefined;
+  }
+
+  #readInline(): Args | undefined {
+    const end = this.#buffer.indexOf(LF, this.#checkedUpTo);
+    this.#checkedUpTo = end < 0 ? this.#buffer.length : end + 1;
+    if (this.#checkedUpTo - this.#requestStart > LINE_BYTES_MAX) throwProtocolError('too big inline request');
+    if (end < 0) return undefined;
+    const line = this.#buffer.toString('latin1', this.#requestStart, end);
+    this.#requestStart = this.#checkedUpTo;
+    if (line.length === 0) return [];
+    // Reject HTTP, because a web page could make a browser send Redis commands in the body of a request.
+    if (/^(post|host:) /i.test(line)) throwProtocolError('this port speaks the Redis protocol, not HTTP');
+    return Array.from(line.matchAll(INLINE_ARG), unquote).map(fromLatin1);
+  }
+}
+
+const INLINE_ARG = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
+const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
+
+function unquote([arg, doubleQuoted, singleQuoted]: RegExpMatchArray): string {
+  if (singleQuoted !== undefined) return singleQuoted.replaceAll("\\'", "'");
+  if (doubleQuoted === undefined) return /^["']/.test(arg) ? throwProtocolError('unbalanced quotes in request') : arg;
+  return doubleQuoted.replaceAll(/\\(x[\da-fA-F]{2}|.)/g, (_, escaped: string) =>
+    escaped.length > 1 ? String.fromCharCode(Number(`0${escaped}`)) : (ESCAPES[escaped] ?? escaped),
+  );
+}
+
+function throwProtocolError(reason: string): never {
+  return throwRedisError(`ERR Protocol error: ${reason}`);
+}
+
+/** Estimates the memory that the arguments occupy. */
+export function estimateMemoryBytes(args: Args): number {
+  let bytes = 0;
+  for (const arg of args) bytes += 128 + arg.length;
+  return bytes;
+}

@@ -1,0 +1,75 @@
+// EVAL, EVALSHA and SCRIPT. Every call writes the script's source to the log, so no replica can lack a script. The
+// SHA-1 cache is local to each node. Another node replies NOSCRIPT, and the client resends the source, as after a Redis
+// failover.
+
+import { createHash } from 'node:crypto';
+import { fromLatin1 } from '../../base/bytes.js';
+import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
+import { argAt, type Command, type Commands } from './command.js';
+import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+
+/** Caches the source immediately, before it is compiled, because a pipelined EVALSHA may follow. */
+function cacheScript({ context }: Session, source: Buffer): Buffer {
+  context.scripts.add(createHash('sha1').update(source).digest('hex'), source);
+  return source;
+}
+
+function lookUpScript({ context }: Session, sha1: Buffer): Buffer {
+  return context.scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
+}
+
+function declaredKeys(args: Args): Args {
+  return args.slice(3, 3 + Math.max(0, parseInteger(args[2])));
+}
+
+function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScript): Command {
+  const commandName = fromLatin1(name);
+  return {
+    arity: -3,
+    ordering: 'write',
+    mayRetry: true,
+    permissions: (args) =>
+      declaredKeys(args).length === 0
+        ? [READ_EMPTY_RANGE]
+        : declaredKeys(args).map((key) => keyPermission('read', key)),
+    replicated: (session, args) => ({
+      args: [commandName, resolveSource(session, argAt(args, 1)), ...args.slice(2)],
+      keys: declaredKeys(args),
+      aclScope: session.caller?.aclScope,
+    }),
+  };
+}
+
+export const SCRIPT_COMMANDS: Commands = {
+  eval: evalCommand('eval', cacheScript),
+  eval_ro: evalCommand('eval_ro', cacheScript),
+  evalsha: evalCommand('eval', lookUpScript),
+  evalsha_ro: evalCommand('eval_ro', lookUpScript),
+  'script|load': {
+    arity: 3,
+    ordering: 'write',
+    mayRetry: true,
+    permissions: () => [READ_EMPTY_RANGE],
+    replicated(session, args) {
+      cacheScript(session, argAt(args, 2));
+      return { args, keys: [] };
+    },
+  },
+  'script|exists': {
+    arity: -3,
+    run: ({ context }, args) =>
+      array(args.slice(2).map((name) => integer(context.scripts.get(lowerCaseArg(name)) ? 1 : 0))),
+  },
+  'script|flush': {
+    arity: -2,
+    permissions: () => [ADMIN],
+    isAudited: true,
+    run({ context }) {
+      context.scripts.clear();
+      return OK;
+    },
+  },
+  'script|kill': { arity: 2, run: () => throwRedisError('NOTBUSY No scripts in execution right now.') },
+};

@@ -1,0 +1,193 @@
+// The Redis-compatible server. It accepts RESP2 and RESP3 on its own port, and turns commands into reads, writes and
+// watches on an in-process transport, like any other client. The semantics of data commands and scripts are implemented
+// in the state machine, in native/core/src/redis.
+//
+// It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
+// dispatch.ts (the command table). docs/redis.md is the user documentation.
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { systemClock } from '../../base/clock.js';
+import { MiB } from '../../base/limits.js';
+import type { Logger } from '../../base/logger.js';
+import { LocalTransport } from '../../client/local-transport.js';
+import type { TlsAcceptor } from '../../tls/acceptor.js';
+import type { TlsContext } from '../../tls/tls.js';
+import { type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import { Broker } from './broker.js';
+import { RedisConnection } from './connection.js';
+import type { RedisStatusFields } from './discovery.js';
+import { LruCache } from './lru-cache.js';
+import { PreAuthConnections } from './pre-auth.js';
+import { Sentinel } from './sentinel.js';
+import type { RedisService, RedisStats } from './service.js';
+import type { RedisContext } from './session.js';
+import { RedisStore } from './store.js';
+import { TimeSlicer } from './time-slicer.js';
+
+export type { RedisService, RedisStats };
+
+const SCRIPTS_BYTES_MAX = 16 * MiB;
+const CURSORS_BYTES_MAX = 8 * MiB;
+const KEEP_ALIVE_MS = 60_000;
+/**
+ * With TLS, this many connections beyond the limit may complete the handshake, so that they can receive the error
+ * reply.
+ */
+const TLS_EXTRA_CONNECTIONS = 16;
+
+export interface RedisAddresses {
+  readonly listen: HostPort;
+  /**
+   * The address that SENTINEL commands report. It defaults to `listen`, with a wildcard host replaced by the node's
+   * advertised host.
+   */
+  readonly advertise?: string | undefined;
+}
+
+export interface RedisServerOptions extends RedisAddresses {
+  /** The time allowed for a client to send AUTH, if authentication is required. */
+  readonly handshakeMs: number;
+  readonly connectionsMax: number;
+  /**
+   * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
+   * connection that uses the most is closed.
+   */
+  readonly memoryBytesMax: number;
+  readonly tls?: TlsContext | undefined;
+  readonly drainMs: number;
+  readonly logger: Logger;
+}
+
+export class RedisServer {
+  readonly stats: RedisStats = {
+    connections: 0,
+    opened: 0,
+    dropped: 0,
+    commands: 0,
+    errors: 0,
+    subscriptions: 0,
+    memoryBytes: 0,
+  };
+  readonly #options: RedisServerOptions;
+  readonly #clock = systemClock({ keepAlive: false });
+  readonly #connections = new Set<RedisConnection>();
+  readonly #server = createServer({
+    noDelay: true,
+    allowHalfOpen: true,
+    keepAlive: true,
+    keepAliveInitialDelay: KEEP_ALIVE_MS,
+  });
+  #port = 0;
+  #tlsAcceptor: TlsAcceptor | undefined;
+  #context: RedisContext | undefined;
+  #unsubscribeLeaderChange: (() => void) | undefined;
+
+  constructor(options: RedisServerOptions) {
+    this.#options = options;
+    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + TLS_EXTRA_CONNECTIONS;
+  }
+
+  /**
+   * Binds the port. Clients get a LOADING error until `attach` is called. @throws The system error if binding fails.
+   */
+  async listen(): Promise<void> {
+    await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
+    this.#port = (this.#server.address() as AddressInfo).port;
+    const accept = (socket: Socket): void => this.#accept(socket);
+    const tlsAcceptor = this.#options.tls?.createAcceptor({
+      accepts: 'clients',
+      pendingMax: this.#server.maxConnections / 4,
+      onAccepted: accept,
+      encodeRejection: (reason) => `-ERR ERAFT_TLS: ${reason}\r\n`,
+    });
+    this.#tlsAcceptor = tlsAcceptor;
+    this.#server.on('connection', tlsAcceptor === undefined ? accept : (socket) => tlsAcceptor.accept(socket));
+    this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
+  }
+
+  /** The listening address as host:port. */
+  get address(): string {
+    return this.#formatAddress(this.#options.listen.host);
+  }
+
+  attach(service: RedisService): void {
+    const { logger, listen, advertise } = this.#options;
+    const { stats } = this;
+    const store = new RedisStore({ transport: new LocalTransport(service) });
+    const timeSlicer = new TimeSlicer(this.#clock);
+    const broker = new Broker({ service, store, stats, timeSlicer, logger });
+    const sentinel = new Sentinel(service, broker);
+    const [scripts, cursors] = [new LruCache(SCRIPTS_BYTES_MAX), new LruCache(CURSORS_BYTES_MAX)];
+    this.#context = {
+      service,
+      store,
+      broker,
+      sentinel,
+      scripts,
+      cursors,
+      sessions: new Set(),
+      preAuth: new PreAuthConnections(
+        this.#clock,
+        this.#options.handshakeMs,
+        Math.ceil(this.#options.connectionsMax / 10),
+      ),
+      stats,
+      timeSlicer,
+      clock: this.#clock,
+      logger,
+    };
+    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
+    const redisAddress = advertise ?? this.#formatAddress((advertisedHostPort ?? listen).host);
+    service.setExtraStatusFields(
+      (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
+    );
+    this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
+      sentinel
+        .onLeaderChange()
+        .catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
+    });
+  }
+
+  /** Stops listening, and waits at most `drainMs` for commands in flight. */
+  async close(): Promise<void> {
+    this.#unsubscribeLeaderChange?.();
+    this.#tlsAcceptor?.close();
+    this.#context?.service.setExtraStatusFields(() => ({}));
+    const closed = once(this.#server.close(), 'close');
+    for (const connection of this.#connections) connection.end();
+    const drainTimer = this.#clock.after(this.#options.drainMs, () => {
+      for (const connection of this.#connections) connection.destroy();
+    });
+    await closed;
+    drainTimer.cancel();
+    await this.#context?.store.close({ timeoutMs: 1 });
+  }
+
+  #formatAddress(host: string): string {
+    return `${host.includes(':') ? `[${host}]` : host}:${this.#port}`;
+  }
+
+  #accept(socket: Socket): void {
+    socket.on('error', () => undefined); // 'close' follows and cleans up
+    if (this.#context === undefined || this.#connections.size >= this.#options.connectionsMax) {
+      const reason =
+        this.#context === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
+      this.stats.dropped++;
+      socket.end(`-${reason}\r\n`, () => socket.destroy());
+      return;
+    }
+    const connection = new RedisConnection(socket, this.#context, () => this.#enforceMemoryLimit());
+    this.stats.connections = this.#connections.add(connection).size;
+    socket.on('close', () => {
+      this.#connections.delete(connection);
+      this.stats.connections--;
+    });
+  }
+
+  #enforceMemoryLimit(): void {
+    while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
+      const largest = [...this.#connections].reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
+      largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
+    }
+  }
+}

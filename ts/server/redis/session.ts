@@ -1,0 +1,124 @@
+// The state that commands use: a Session for each connection, and one RedisContext that all connections share.
+
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Broker } from './broker.js';
+import { postProcessReply, type ReplicatedCommand } from './command.js';
+import type { LruCache } from './lru-cache.js';
+import type { PreAuthConnections } from './pre-auth.js';
+import type { Reply } from './replies.js';
+import type { Sentinel } from './sentinel.js';
+import type { RedisService, RedisStats } from './service.js';
+import type { RedisStore } from './store.js';
+import type { TimeSlicer } from './time-slicer.js';
+import { Transaction } from './transaction.js';
+
+export interface RedisContext {
+  readonly service: RedisService;
+  readonly store: RedisStore;
+  readonly broker: Broker;
+  readonly sentinel: Sentinel;
+  /** Maps SHA-1 digests to script sources. */
+  readonly scripts: LruCache;
+  /** Maps SCAN cursors to the last key that was returned. */
+  readonly cursors: LruCache;
+  readonly sessions: Set<Session>;
+  readonly preAuth: PreAuthConnections;
+  readonly stats: RedisStats;
+  readonly timeSlicer: TimeSlicer;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** The operations on a connection that commands may use. */
+export interface SessionConnection {
+  readonly address: string;
+  /** The common name of the client's verified certificate. */
+  readonly certificate: string | undefined;
+  readonly isClosed: boolean;
+  /** Sends an out-of-band message after the replies that are already pending. */
+  push(message: Reply): void;
+  /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
+  trackMemory(bytes: number): void;
+  /** Closes the connection after replying to the commands in flight. */
+  end(): void;
+  /** Closes the connection immediately. */
+  destroy(): void;
+}
+
+export class Session {
+  readonly context: RedisContext;
+  readonly connection: SessionConnection;
+  readonly id: number;
+  readonly transaction = new Transaction(this);
+  readonly subscribed = { channel: new Set<string>(), pattern: new Set<string>() };
+  readonly clientInfo = { name: '', 'lib-name': '', 'lib-ver': '' };
+  /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
+  lastSubscribe: Promise<unknown> = Promise.resolve();
+  resp3 = false;
+  /** Undefined until the client has authenticated. */
+  caller: Caller | undefined;
+
+  constructor(context: RedisContext, connection: SessionConnection, id: number) {
+    this.context = context;
+    this.connection = connection;
+    this.id = id;
+    this.reset();
+  }
+
+  get subscriptions(): number {
+    return this.subscribed.channel.size + this.subscribed.pattern.size;
+  }
+
+  /**
+   * True for a RESP2 client with subscriptions. It may run only a few commands, because messages look like replies in
+   * RESP2.
+   */
+  get isInSubscriberMode(): boolean {
+    return !this.resp3 && this.subscriptions > 0;
+  }
+
+  reset(): void {
+    this.context.broker.unsubscribeAll(this);
+    this.transaction.discard();
+    this.resp3 = false;
+    this.clientInfo.name = '';
+    this.caller?.close();
+    this.caller = undefined;
+    const { certificate } = this.connection;
+    const authError = this.authenticate(certificate === undefined ? undefined : { user: '', secret: '', certificate });
+    if (authError !== undefined) this.context.preAuth.add(this.connection);
+  }
+
+  /** Changes the session's user. On failure, returns the error and keeps the previous user. */
+  authenticate(credentials: Credentials | undefined): EraftError | undefined {
+    const { context, connection, caller: previous } = this;
+    const authRequest = {
+      protocol: 'redis',
+      socket: { remote: connection.address },
+      credentials,
+      onRevoked: () => connection.end(),
+    } as const;
+    const caller = context.service.access.authenticate(authRequest, previous);
+    if (EraftError.is(caller)) return caller;
+    if (caller.name !== previous?.name) {
+      context.broker.unsubscribeAll(this);
+      if (this.transaction.isWatching) this.transaction.invalidateWatch();
+    }
+    this.caller = caller;
+    caller.setWatchCount(this.subscriptions);
+    context.preAuth.delete(connection);
+    return undefined;
+  }
+
+  /** Executes one command in the state machine, through the Raft log. */
+  async runReplicated(command: ReplicatedCommand): Promise<Reply> {
+    const { args, keys, aclScope } = command;
+    const watched = this.transaction.watchedStampsFor(keys);
+    const result = await this.context.store.run({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
+    if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
+    return postProcessReply(command, result.replies()[0]);
+  }
+}

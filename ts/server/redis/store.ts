@@ -1,0 +1,211 @@
+// The Redis server's access to the store: the `KeyValue` API, plus requests that the state machine interprets
+// (native/core/src/store/redis.rs).
+import { fromLatin1 } from '../../base/bytes.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { createCodec } from '../../client/codec.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
+import type { Command } from '../../client/options.js';
+import { createCommand } from '../../client/options.js';
+import type { TypedHandleDeps } from '../../client/typed-handle.js';
+import { appliedWithoutResult, assertCommandOk, type ResultDecoder, WriteCall } from '../../client/writes/call.js';
+import type { AclScope } from '../../kv/auth/access-control.js';
+import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
+import { type Reply, throwRedisError, toByteString } from './replies.js';
+import type { Args } from './request-reader.js';
+
+/** Commands that the state machine executes atomically. */
+export interface RedisRequest {
+  readonly commands: readonly Args[];
+  /** The keys that determine the shards. Without keys, the request runs in the first shard. */
+  readonly keys: Args;
+  readonly resp3: boolean;
+  /** Watched keys, each with the version stamp that WATCH returned. */
+  readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
+  /** If true, no command runs if a watched key has changed. */
+  readonly ifUnchanged?: boolean;
+  /** The whole request is rolled back if a command accesses a key outside this scope. */
+  readonly aclScope?: AclScope | undefined;
+}
+
+/** Limited, because a request is retried once for each undeclared key in another shard. */
+const UNDECLARED_KEYS_MAX = 64;
+const DECLARED_KEYS_MAX = 16_000;
+
+const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2, keyMissing: 3 } as const;
+
+export class RedisResult {
+  readonly revision: number;
+  readonly #status: number;
+  readonly #bytes: Uint8Array | undefined;
+
+  constructor(revision: number, status: number, bytes: Uint8Array | undefined) {
+    this.revision = revision;
+    this.#status = status;
+    this.#bytes = bytes;
+  }
+
+  get hasWatchedKeyChanged(): boolean {
+    return this.#status === RESULT_STATUS.watchedKeyChanged;
+  }
+
+  /**
+   * An undeclared key in another shard that a script tried to access, or undefined. If it is set, nothing was changed.
+   */
+  get missingKey(): Buffer | undefined {
+    return this.#status === RESULT_STATUS.keyMissing ? Buffer.from(this.#bytes ?? SMALLEST_KEY) : undefined;
+  }
+
+  /** True if the replies were omitted, because the results of the whole batch must fit into one frame. */
+  get isReplyOmitted(): boolean {
+    return this.#bytes === undefined;
+  }
+
+  /**
+   * Returns one reply per command. @throws RedisError if the request was rolled back; EraftError if the replies were
+   * omitted.
+   */
+  replies(): Reply[] {
+    if (this.#status === RESULT_STATUS.rolledBack)
+      throwRedisError(toByteString(this.#bytes) || 'ERR nothing was changed');
+    if (this.#bytes === undefined)
+      throw appliedWithoutResult(this.revision, 'its reply did not fit into the response of its batch');
+    const list = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset, this.#bytes.length);
+    const replies: Reply[] = [];
+    for (let offset = 0; offset < list.length; offset += 4 + list.readUInt32LE(offset))
+      replies.push(list.toString('latin1', offset + 4, offset + 4 + list.readUInt32LE(offset)));
+    return replies;
+  }
+}
+
+const BYTES_CODEC = createCodec('bytes', 'bytes');
+const WRITE_SHAPE: ResultDecoder = {
+  isBlind: false,
+  decode(_call, result, revision) {
+    assertCommandOk(result, 'the command');
+    return new RedisResult(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
+  },
+};
+
+/** Returns false for empty and oversized keys. They never exist and cannot be written. */
+export function isValidKey(key: Buffer): boolean {
+  return key.length > 0 && key.length <= LIMITS.keyBytesMax;
+}
+
+export class RedisStore extends KeyValueClient {
+  readonly deps: TypedHandleDeps = KeyValueClient.depsOf(this);
+  /** True once a script has been retried because it used an undeclared key. */
+  hasSeenUndeclaredKeys = false;
+  /** The most recent pending retry of each script, by source. */
+  readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
+
+  /**
+   * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
+   * script needs undeclared keys in other shards, it is retried with those keys added.
+   */
+  async run(request: RedisRequest): Promise<RedisResult> {
+    const time = Date.now(); // constant across retries, because a script may derive keys from the time
+    const result = await this.#runOnce(request, [], time);
+    const { missingKey } = result;
+    if (missingKey === undefined) return result;
+    this.#validateKeyCount(request);
+    this.hasSeenUndeclaredKeys = true;
+    // Serialize the retries of one script. If it derives keys from a counter, concurrent runs would keep changing the
+    // keys that it needs.
+    const { clock, timeoutMs } = this.deps;
+    const deadline = clock.now() + timeoutMs;
+    const script = toByteString(request.commands[0]?.[1]);
+    const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], time, deadline);
+    const retry = this.#retriesByScript.get(script)?.then(run, run) ?? run();
+    this.#retriesByScript.set(script, retry);
+    return await retry.finally(
+      () => this.#retriesByScript.get(script) === retry && this.#retriesByScript.delete(script),
+    );
+  }
+
+  async #retryWithDiscoveredKeys(
+    request: RedisRequest,
+    discoveredKeys: Buffer[],
+    time: number,
+    deadline: number,
+  ): Promise<RedisResult> {
+    while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
+      if (this.deps.clock.now() > deadline)
+        throwRedisError(
+          'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
+        );
+      const result = await this.#runOnce(request, discoveredKeys, time);
+      const { missingKey } = result;
+      if (missingKey === undefined) return result;
+      discoveredKeys.unshift(missingKey);
+    }
+    return throwRedisError(
+      `CROSSSLOT the script uses more than ${UNDECLARED_KEYS_MAX} undeclared keys in other shards, or declares too many keys; nothing was changed. Pass all keys in KEYS, at most ${DECLARED_KEYS_MAX}`,
+    );
+  }
+
+  /** Throws if the request has more keys than can be declared, unless they are all in one shard. */
+  #validateKeyCount({ keys }: RedisRequest): void {
+    if (keys.length <= DECLARED_KEYS_MAX) return;
+    const groups = new Set(keys.filter(isValidKey).map((key) => this.deps.shardMap.shardForKey(key).group));
+    if (groups.size > 1 && new Set(keys.map(toByteString)).size > DECLARED_KEYS_MAX)
+      throwRedisError(
+        `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
+      );
+  }
+
+  #runOnce(request: RedisRequest, discoveredKeys: Args, time: number): Promise<RedisResult> {
+    return new Promise((resolve, reject) => {
+      const { deps } = this;
+      deps.assertOpen();
+      const call = new WriteCall(deps.turn.now() + deps.timeoutMs, resolve, reject, WRITE_SHAPE, BYTES_CODEC, []);
+      deps.writes.submit(call, encodeRequest(request, discoveredKeys, time), undefined);
+    });
+  }
+}
+
+/**
+ * Encodes a request as one `redis` command, followed by its watched and declared keys. It runs in the shard of the most
+ * recently discovered key, which probably has further undeclared keys, or else in the shard of its greatest key.
+ */
+function encodeRequest(
+  { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
+  discoveredKeys: Args,
+  time: number,
+): Command[] {
+  const subcommands: Command[] = [];
+  for (const [key, stamp] of watched)
+    subcommands.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
+  const value = encodeList((aclScope ? [aclScope.read, aclScope.write, ...commands] : commands).map(encodeList));
+  const [key = subcommands[0]?.key ?? SMALLEST_KEY, ...others] = [
+    ...discoveredKeys,
+    ...keysToDeclare(keys, subcommands.length, value.length),
+  ];
+  for (const other of others) subcommands.push(createCommand(COMMAND.uses, other));
+  const flags =
+    (resp3 ? COMMAND_FLAG.resp3 : 0) |
+    (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
+    (aclScope ? COMMAND_FLAG.aclScoped : 0);
+  return [{ kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: time }, ...subcommands];
+}
+
+/**
+ * Returns the distinct keys in descending order. If they do not fit into a batch, returns only the greatest and the
+ * least, since a shard that has both has all keys between them.
+ */
+function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
+  const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
+  const unique = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
+  const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
+  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
+  return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
+}
+
+function encodeList(items: Args): Buffer {
+  const list = Buffer.allocUnsafe(items.reduce((bytes, item) => bytes + 4 + item.length, 0));
+  let offset = 0;
+  for (const item of items) {
+    list.set(item, list.writeUInt32LE(item.length, offset));
+    offset += 4 + item.length;
+  }
+  return list;
+}

@@ -1,0 +1,69 @@
+import type { Clock } from '../../base/clock.js';
+
+const SLICE_MS = 4;
+
+/**
+ * Limits the time that the Redis server uses in each event-loop turn, so that it cannot delay Raft heartbeats. All work
+ * whose size clients control must go through it.
+ */
+export class TimeSlicer {
+  readonly #clock: Clock;
+  readonly #deferred = new Set<() => void>();
+  /**
+   * The end of the current time slice. The slice starts when `isExhausted` is first read, and this is undefined until
+   * then.
+   */
+  #sliceEnd: number | undefined;
+  #isTurnEndScheduled = false;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get isExhausted(): boolean {
+    const now = this.#clock.now();
+    this.#sliceEnd ??= now + SLICE_MS;
+    this.#scheduleTurnEnd();
+    return now > this.#sliceEnd;
+  }
+
+  /** Runs `work` once in a later time slice, in FIFO order. */
+  defer(work: () => void): void {
+    this.#deferred.add(work);
+    this.#scheduleTurnEnd();
+  }
+
+  /** Resolves when the time slice has room for a small piece of work. */
+  waitForTime(): Promise<void> {
+    return this.isExhausted ? new Promise((resolve) => this.defer(resolve)) : Promise.resolve();
+  }
+
+  /** Visits all items, using as many time slices as necessary. `visit` must not throw. */
+  forEach<T>(items: IterableIterator<T>, visit: (item: T) => void): Promise<void> {
+    return new Promise((resolve) => {
+      let next = items.next();
+      const work = (): void => {
+        for (; !next.done && !this.isExhausted; next = items.next()) visit(next.value);
+        if (next.done) resolve();
+        else this.defer(work);
+      };
+      work();
+    });
+  }
+
+  #scheduleTurnEnd(): void {
+    if (this.#isTurnEndScheduled) return;
+    this.#isTurnEndScheduled = true;
+    this.#clock.endOfTurn(() => {
+      this.#sliceEnd = undefined;
+      for (const work of this.#deferred) {
+        if (this.isExhausted) break;
+        this.#deferred.delete(work);
+        work();
+      }
+      this.#sliceEnd = undefined;
+      this.#isTurnEndScheduled = false;
+      if (this.#deferred.size > 0) this.#scheduleTurnEnd();
+    });
+  }
+}

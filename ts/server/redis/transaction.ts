@@ -1,0 +1,198 @@
+// MULTI, EXEC and WATCH. The Redis server queues the commands, and the state machine executes them atomically.
+//
+// SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
+// Claim:   each watched key is unchanged between WATCH, every later command that names it, and EXEC.
+// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so
+//          only the state "absent" can recur, and a command that sees the key in between invalidates the transaction.
+// Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
+// Tested:  test/redis/commands.test.ts
+import { fromLatin1 } from '../../base/bytes.js';
+import { LIMITS } from '../../base/limits.js';
+import { keyPermission } from '../../kv/auth/access-control.js';
+import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
+import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
+import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
+import type { Session } from './session.js';
+import { isValidKey } from './store.js';
+
+const WATCH = fromLatin1('watch');
+const STAMP_BYTES = 16;
+
+type QueuedCommand = readonly [command: Command, words: Args];
+
+export class Transaction {
+  readonly #session: Session;
+  readonly #watched = new Map<string, string>();
+  #queue: QueuedCommand[] | undefined;
+  #queuedBytes = 0;
+  #memoryBytes = 0;
+  #hasFailed = false;
+  #isWatchInvalid = false;
+
+  constructor(session: Session) {
+    this.#session = session;
+  }
+
+  get isOpen(): boolean {
+    return this.#queue !== undefined;
+  }
+
+  get isWatching(): boolean {
+    return this.#watched.size > 0;
+  }
+
+  /** True if the queue has commands that do not run in the state machine. They run on this node after the others. */
+  get hasLocalCommands(): boolean {
+    return this.#queue?.some(([command]) => command.replicated === undefined) ?? false;
+  }
+
+  open(): Reply {
+    if (this.isOpen) throwRedisError('ERR MULTI calls can not be nested');
+    this.#queue = [];
+    return OK;
+  }
+
+  add(command: Command, args: Args): Reply {
+    this.#queuedBytes += args.reduce((bytes, arg) => bytes + 4 + arg.length, 4);
+    if (this.#queuedBytes > REQUEST_BYTES_MAX) {
+      this.markFailed();
+      throwRedisError(
+        `ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
+      );
+    }
+    if (hasOversizedValue(command, args)) {
+      this.markFailed();
+      throwRedisError(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
+    }
+    // Copy the arguments, or they would keep the whole receive buffer alive.
+    this.#queue?.push([command, args.map((arg) => Buffer.from(arg))]);
+    this.#trackMemory(estimateMemoryBytes(args));
+    return '+QUEUED\r\n';
+  }
+
+  /** Records that a command was rejected before it was queued, which makes EXEC fail with EXECABORT. */
+  markFailed(): void {
+    this.#hasFailed = this.isOpen;
+  }
+
+  /** Records that a watched key has or may have changed, which makes EXEC return nil. */
+  invalidateWatch(): void {
+    this.#isWatchInvalid = true;
+  }
+
+  discard(): Reply {
+    this.#queue = undefined;
+    this.#watched.clear();
+    this.#queuedBytes = 0;
+    this.#hasFailed = false;
+    this.#isWatchInvalid = false;
+    if (this.#memoryBytes > 0) this.#trackMemory(-this.#memoryBytes);
+    return OK;
+  }
+
+  async watch(requestedKeys: Args): Promise<Reply> {
+    if (this.isOpen) throwRedisError('ERR WATCH inside MULTI is not allowed');
+    const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
+    try {
+      const result = await this.#session.context.store.run({
+        commands: keys.map((key) => [WATCH, key]),
+        keys,
+        resp3: false,
+      });
+      for (const [i, reply] of result.replies().entries())
+        this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
+    } catch (error) {
+      this.invalidateWatch(); // a pipelined EXEC may follow, and must not run unguarded
+      throw error;
+    }
+    this.#trackMemory(estimateMemoryBytes(keys));
+    return OK;
+  }
+
+  watchedStampsFor(keys: Args): (readonly [string, string])[] | undefined {
+    if (!this.isWatching) return undefined;
+    return keys.map(toByteString).flatMap((key) => {
+      const stamp = this.#watched.get(key);
+      return stamp === undefined ? [] : [[key, stamp] as const];
+    });
+  }
+
+  async exec(): Promise<Reply> {
+    const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
+    const [watched, hasFailed, isWatchInvalid] = [[...this.#watched], this.#hasFailed, this.#isWatchInvalid];
+    const { resp3, context, caller } = this.#session;
+    const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
+    this.discard();
+    if (hasFailed) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
+    if (isWatchInvalid) return abortedReply;
+    // Skip the log, because no quota was charged for this request.
+    if (queue.length === 0 && watched.length === 0) return array([]);
+    const steps = queue.map((queued) => this.#prepareStep(queued));
+    const replicated = steps.filter((step) => typeof step !== 'function');
+    const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
+    const result = await context.store.run({
+      commands,
+      keys,
+      resp3,
+      watched,
+      ifUnchanged: true,
+      aclScope: caller?.aclScope,
+    });
+    if (result.hasWatchedKeyChanged) return abortedReply;
+    const replicatedReplies = result.replies().reverse();
+    const replies: Reply[] = [];
+    let remainingBytes = REQUEST_BYTES_MAX;
+    for (const step of steps) {
+      if (typeof step !== 'function') replies.push(await postProcessReply(step, replicatedReplies.pop()));
+      else {
+        const reply =
+          remainingBytes > 0
+            ? await catchToReply(step)
+            : '-ERR not executed: the reply of the transaction is already too large\r\n';
+        remainingBytes -= reply.length;
+        replies.push(reply);
+      }
+    }
+    return array(replies);
+  }
+
+  #prepareStep([{ replicated, run }, args]: QueuedCommand): ReplicatedCommand | (() => ReplyOrPromise) {
+    try {
+      return replicated?.(this.#session, args) ?? (() => run?.(this.#session, args) ?? OK);
+    } catch (error) {
+      return () => Promise.reject(error);
+    }
+  }
+
+  #trackMemory(bytes: number): void {
+    this.#memoryBytes += bytes;
+    this.#session.connection.trackMemory(bytes);
+  }
+}
+
+/**
+ * Redis has no such limit, so clients do not expect one write to fail while the rest of the transaction is applied. An
+ * oversized value therefore aborts the whole transaction. Script arguments may be larger.
+ */
+function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
+  return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
+}
+
+export const TRANSACTION_COMMANDS: Commands = {
+  multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
+  exec: { arity: 1, inMulti: 'runs', ordering: 'write', mayRetry: true, run: ({ transaction }) => transaction.exec() },
+  discard: {
+    arity: 1,
+    inMulti: 'runs',
+    run: ({ transaction }) =>
+      transaction.isOpen ? transaction.discard() : throwRedisError('ERR DISCARD without MULTI'),
+  },
+  watch: {
+    arity: -2,
+    inMulti: 'runs',
+    ordering: 'alone',
+    permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
+    run: ({ transaction }, args) => transaction.watch(args.slice(1)),
+  },
+  unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
+};

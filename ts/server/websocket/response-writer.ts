@@ -1,0 +1,128 @@
+import type { Clock, Timer } from '../../base/clock.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import type { BackendSocket } from '../backends/backend.js';
+import type { ServerLimits } from '../limits.js';
+import type { ResponseMemory } from '../response-memory.js';
+
+export interface ResponseWriterDeps {
+  readonly limits: ServerLimits;
+  /** Timers of this clock must not keep the process alive. */
+  readonly clock: Clock;
+  readonly responseMemory: ResponseMemory;
+  onClientPaused(remote: string, bufferedBytes: number): void;
+  onClientTooSlow(remote: string): void;
+}
+
+/**
+ * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
+ * read its responses, the writer first stops reading its requests, and eventually disconnects it.
+ */
+export class ResponseWriter {
+  isPaused = false;
+  readonly #hub: ResponseWriterDeps;
+  readonly #socket: BackendSocket;
+  #pendingFrames: Uint8Array[] = [];
+  #pendingBytes = 0;
+  /** Bytes in the socket's send buffer at the last check. */
+  #bufferedBytes = 0;
+  /** Total bytes passed to the socket. */
+  #sentBytes = 0;
+  #isDisconnected = false;
+  #slowReaderTimer: Timer | undefined;
+
+  constructor(hub: ResponseWriterDeps, socket: BackendSocket) {
+    this.#hub = hub;
+    this.#socket = socket;
+  }
+
+  get sendCapacity(): SendCapacity {
+    const { limits, responseMemory } = this.#hub;
+    const bytes = this.#bufferedBytes + this.#pendingBytes;
+    return bytes < limits.pauseBytes ? responseMemory.sendCapacityFor(bytes) : 'none';
+  }
+
+  /**
+   * Queues a frame. Returns true if it is the first one since the last flush, in which case the caller must schedule a
+   * flush.
+   */
+  enqueue(frame: Uint8Array): boolean {
+    this.#pendingBytes += frame.length;
+    return this.#pendingFrames.push(frame) === 1;
+  }
+
+  flush(): void {
+    if (this.#pendingFrames.length === 0) return;
+    const frames = this.#pendingFrames;
+    const bytes = this.#pendingBytes;
+    this.#pendingFrames = [];
+    this.#pendingBytes = 0;
+    this.#sentBytes += bytes;
+    if (!this.#socket.send(frames)) {
+      this.#disconnectSlowClient();
+      return;
+    }
+    this.#updateBufferedBytes();
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#hub.responseMemory.onRead();
+    if (!this.isPaused && this.#bufferedBytes > this.#hub.limits.pauseBytes) this.#pause();
+  }
+
+  /** Called when the socket's send buffer has shrunk. Returns true if the connection was paused and can now resume. */
+  onDrain(): boolean {
+    this.#updateBufferedBytes();
+    if (!this.isPaused || this.#socket.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
+    this.stopTimer();
+    this.isPaused = false;
+    return true;
+  }
+
+  stopTimer(): void {
+    this.#slowReaderTimer?.cancel();
+    this.#slowReaderTimer = undefined;
+  }
+
+  /** Releases the timer and the accounted memory after the connection has closed. */
+  dispose(): void {
+    this.stopTimer();
+    this.#hub.responseMemory.set(this, 0, () => undefined);
+    this.#pendingFrames = [];
+  }
+
+  #updateBufferedBytes(): void {
+    const bufferedBytes = this.#socket.bufferedBytes;
+    if (bufferedBytes === this.#bufferedBytes) return;
+    this.#bufferedBytes = bufferedBytes;
+    this.#hub.responseMemory.set(this, bufferedBytes, () => this.#disconnectSlowClient());
+  }
+
+  #disconnectSlowClient(): void {
+    if (this.#isDisconnected) return;
+    this.#isDisconnected = true;
+    this.#hub.onClientTooSlow(this.#socket.remote);
+    this.#socket.terminate();
+  }
+
+  /**
+   * Stops reading requests until the client has caught up. The client must keep reading responses, or it is
+   * disconnected.
+   */
+  #pause(): void {
+    this.isPaused = true;
+    this.#socket.pause();
+    this.#hub.onClientPaused(this.#socket.remote, this.#bufferedBytes);
+    this.#startSlowReaderTimer();
+  }
+
+  /** Disconnects the client unless it reads at least `slowReaderBytes` every `slowReaderMs`. */
+  #startSlowReaderTimer(): void {
+    const { slowReaderMs, slowReaderBytes } = this.#hub.limits;
+    const deliveredBefore = this.#deliveredBytes;
+    this.#slowReaderTimer = this.#hub.clock.after(slowReaderMs, () => {
+      if (this.#deliveredBytes - deliveredBefore >= slowReaderBytes) this.#startSlowReaderTimer();
+      else this.#disconnectSlowClient();
+    });
+  }
+
+  get #deliveredBytes(): number {
+    return this.#sentBytes - this.#socket.bufferedBytes;
+  }
+}

@@ -1,0 +1,178 @@
+import type { Bytes } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { type Batch, decodeBatch } from './batch.js';
+import { type JournalPosition, type JournalStore, NO_SNAPSHOT, type SnapshotHead } from './journal-store.js';
+import { unpackPieces } from './snapshot-framing.js';
+import { applyChecked, errorMessage, type StateMachine, snapshotChecked } from './state-machine.js';
+
+/** The approximate storage overhead per batch. */
+const BATCH_OVERHEAD_BYTES = 64;
+const RETRY_MS = 20;
+
+export interface ApplierListener {
+  onResults(batch: Batch, results: readonly unknown[]): void;
+  /** Called when the state is valid and may have advanced. */
+  onProgress(): void;
+  /** Called when the state machine has applied all batches that the last scan of the local store found. */
+  onCaughtUp(): void;
+  onFailed(error: unknown): void;
+}
+
+// SAFETY: the state of the application's state machine.
+// Claim:   whenever the state is queried or snapshotted, it is the result of applying batches 1 to `position` once
+//          each.
+// Why:     the store holds only committed batches, and numbers them without gaps. Only batch `position + 1` is ever
+//          applied. If that batch was deleted, the snapshot is restored instead. The state counts as invalid from the
+//          start of a restore until a restore succeeds, and is never used again after `apply` has thrown.
+// Assumes: the newest batch is never deleted, so a gap is always detected (snapshotter.ts).
+// Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
+/**
+ * Applies the journal in the local store to the application's state machine. No other class modifies that state
+ * machine.
+ */
+export class Applier {
+  readonly #machine: StateMachine;
+  readonly #journalStore: JournalStore;
+  readonly #clock: Clock;
+  readonly #listener: ApplierListener;
+  #applied: JournalPosition = NO_SNAPSHOT;
+  #isStateValid = false;
+  #isStopped = false;
+  #isRunning = false;
+  #needsPoll = false;
+  /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
+  #activeSnapshot: Promise<unknown> | null = null;
+
+  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock, listener: ApplierListener) {
+    this.#machine = machine;
+    this.#journalStore = journalStore;
+    this.#clock = clock;
+    this.#listener = listener;
+  }
+
+  get applied(): JournalPosition {
+    return this.#applied;
+  }
+
+  /** Returns whether the state machine can be queried and has applied the batch at `position`. */
+  hasApplied(position: number): boolean {
+    return this.#isStateValid && !this.#isStopped && position <= this.#applied.position;
+  }
+
+  /** Schedules a check of the local store for new batches. */
+  wake(): void {
+    this.#needsPoll = true;
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    queueMicrotask(() => void this.#run());
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  /**
+   * Passes `consume` the pieces of a snapshot at the position `applied`. The caller must take only one snapshot at a
+   * time, and only while the state is valid.
+   */
+  async captureSnapshot<T>(consume: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
+    const consumed = consume(snapshotChecked(this.#machine));
+    const onSettled = (): void => {
+      this.#activeSnapshot = null;
+    };
+    this.#activeSnapshot = consumed.then(onSettled, onSettled);
+    return await consumed;
+  }
+
+  async #run(): Promise<void> {
+    while (this.#needsPoll && !this.#isStopped) {
+      this.#needsPoll = false;
+      try {
+        if (!this.#isStateValid) await this.#restore();
+        await this.#applyNewBatches();
+      } catch (error) {
+        if (this.#isStopped) break;
+        if (EraftError.is(error) && error.retryable) this.#clock.after(RETRY_MS, () => this.wake());
+        else this.#fail(error);
+      }
+    }
+    this.#isRunning = false;
+  }
+
+  async #applyNewBatches(): Promise<void> {
+    for await (const page of this.#journalStore.batches(this.#applied.position)) {
+      while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
+      for (const { position, batch } of page) {
+        if (this.#isStopped) return;
+        if (position !== this.#applied.position + 1) {
+          this.#isStateValid = false;
+          this.#needsPoll = true;
+          return;
+        }
+        this.#apply(position, batch);
+      }
+      this.#listener.onProgress();
+    }
+    this.#listener.onCaughtUp();
+  }
+
+  #apply(position: number, bytes: Uint8Array): void {
+    const batch = decodeBatch(bytes);
+    this.#applied = { position, journalBytes: this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES };
+    try {
+      this.#listener.onResults(batch, applyChecked(this.#machine, batch.commands));
+    } catch (cause) {
+      this.#fail(cannotApplyError(`apply batch ${position}`, cause));
+    }
+  }
+
+  async #restore(): Promise<void> {
+    await this.#activeSnapshot;
+    const head = await this.#journalStore.readHead('stale');
+    if (head.id !== 0) await this.#loadSnapshot(head);
+    this.#applied = { position: head.position, journalBytes: head.journalBytes };
+    this.#isStateValid = true;
+    this.#listener.onProgress();
+  }
+
+  /**
+   * Restores the state machine from a snapshot. An error in reading the chunks takes precedence over the outcome of
+   * `restore`, even if `restore` catches it, because the state machine did not cause it.
+   */
+  async #loadSnapshot(head: SnapshotHead): Promise<void> {
+    let failure: unknown;
+    const pieces = unpackPieces(
+      (async function* (chunks) {
+        try {
+          yield* chunks;
+        } catch (error) {
+          failure = error;
+          throw error;
+        }
+      })(this.#journalStore.chunks(head)),
+      head.bytes,
+    );
+    try {
+      await this.#machine.restore(pieces);
+      if ((await pieces.next()).done !== true)
+        throw new TypeError('restore returned before it had read all snapshot pieces');
+    } catch (cause) {
+      failure ??= cannotApplyError('restore its snapshot', cause);
+    }
+    await pieces.return(undefined);
+    if (failure !== undefined) throw failure;
+  }
+
+  #fail(error: unknown): void {
+    this.stop();
+    this.#listener.onFailed(error);
+  }
+}
+
+function cannotApplyError(action: string, cause: unknown): EraftError {
+  const advice = 'The node has stopped and no data is lost. Fix the state machine and open the node again';
+  return new EraftError('ERAFT_CANNOT_APPLY', `the state machine cannot ${action}: ${errorMessage(cause)}. ${advice}`, {
+    cause,
+  });
+}

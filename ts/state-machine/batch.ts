@@ -1,0 +1,64 @@
+// Codec for a journal batch, which holds the commands that one node proposed in one turn. Numbers are little-endian.
+//
+// ```text
+// 0             8          16
+// | proposer id | sequence | length u32 | command … | length u32 | command … |
+// ```
+//
+// The proposer id is chosen at random when a node is opened, and `sequence` counts that proposer's batches. Both are
+// doubles. When a node applies a batch, they identify the local callers that await its results.
+import type { Bytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+
+const HEADER_BYTES = 16;
+const LENGTH_BYTES = 4;
+export const COMMAND_BYTES_MAX = LIMITS.valueBytesMax - HEADER_BYTES - LENGTH_BYTES;
+
+export interface Batch {
+  readonly proposerId: number;
+  readonly sequence: number;
+  readonly commands: readonly Uint8Array[];
+}
+
+/** Encodes batches one after another into a reused buffer. */
+export class BatchWriter {
+  readonly #buffer = Buffer.allocUnsafeSlow(LIMITS.valueBytesMax);
+  #end = HEADER_BYTES;
+
+  fits(bytes: number): boolean {
+    return this.#end + LENGTH_BYTES + bytes <= this.#buffer.length;
+  }
+
+  add(command: Bytes, bytes: number): void {
+    const offset = this.#buffer.writeUInt32LE(bytes, this.#end);
+    if (typeof command === 'string') this.#buffer.write(command, offset);
+    else this.#buffer.set(command, offset);
+    this.#end = offset + bytes;
+  }
+
+  /** Returns the encoded batch, which is valid until the next call of `add`. */
+  finish(proposerId: number, sequence: number): Uint8Array {
+    const batch = this.#buffer.subarray(0, this.#end);
+    batch.writeDoubleLE(proposerId, 0);
+    batch.writeDoubleLE(sequence, 8);
+    this.#end = HEADER_BYTES;
+    return batch;
+  }
+}
+
+/** @throws ERAFT_DATA_DAMAGED */
+export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
+  const view = new DataView(buffer, byteOffset, length);
+  const commands: Uint8Array[] = [];
+  let offset = HEADER_BYTES;
+  while (offset + LENGTH_BYTES <= length) {
+    const bytes = view.getUint32(offset, true);
+    if (offset + LENGTH_BYTES + bytes > length) break;
+    commands.push(new Uint8Array(buffer, byteOffset + offset + LENGTH_BYTES, bytes));
+    offset += LENGTH_BYTES + bytes;
+  }
+  if (offset !== length)
+    throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
+  return { proposerId: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
+}

@@ -1,0 +1,130 @@
+// The journal and snapshots of a replicated state machine, stored as keys of its private key-value store. Numbers in
+// keys are big-endian u64.
+//
+// ```text
+// j               the journal's last position
+// j <position>    one batch (batch.ts)
+// h               the current snapshot's SnapshotHead, as JSON
+// c <id> <n>      chunk n of snapshot <id> (snapshot-framing.ts)
+// w               a fencing key: its revision is the id of the only snapshot that may be written
+// ```
+import { EraftError } from '../base/errors.js';
+import { MiB } from '../base/limits.js';
+import type { CallOptions, Operation } from '../client/key-value.js';
+import { KeyValueClient } from '../client/key-value-client.js';
+
+/** A point in the journal. */
+export interface JournalPosition {
+  /** The position of the last batch up to this point. Positions count from 1. */
+  readonly position: number;
+  /** The total size of all batches up to this point. */
+  readonly journalBytes: number;
+}
+
+/** The metadata of a complete snapshot. */
+export interface SnapshotHead extends JournalPosition {
+  readonly id: number;
+  readonly bytes: number;
+}
+
+export const NO_SNAPSHOT: SnapshotHead = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
+
+/** Options for internal calls, which must not depend on the application's timeout setting. */
+const INTERNAL_CALL = { timeoutMs: 10_000 } as const;
+const LOCAL_READ = { ...INTERNAL_CALL, consistency: 'stale' } as const;
+/** The approximate size of one range deletion. It is limited because proposals wait while a deletion scans its keys. */
+const DELETE_BYTES = 4 * MiB;
+const DELETE_KEYS_MAX = 4_096;
+
+export class JournalStore extends KeyValueClient {
+  readonly #utf8 = this.as('bytes', 'utf8');
+
+  /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
+  async add(batch: Uint8Array, options: CallOptions): Promise<number> {
+    return (await this.journal('j', batch, options)).value;
+  }
+
+  /** Returns the journal's last position, using a linearizable read. */
+  async lastPosition(options: CallOptions): Promise<number> {
+    return Number((await this.#utf8.get('j', options)) ?? 0);
+  }
+
+  /** Yields pages of the locally stored batches after `position`. Old batches may already have been deleted. */
+  async *batches(position: number): AsyncGenerator<{ position: number; batch: Uint8Array }[]> {
+    for await (const page of this.scan({ gte: encodeKey('j', position + 1), lt: 'k', ...LOCAL_READ }).pages())
+      yield page.map(({ key, value }) => ({ position: Number(Buffer.from(key).readBigUInt64BE(1)), batch: value }));
+  }
+
+  async readHead(consistency: 'linearizable' | 'stale'): Promise<SnapshotHead> {
+    const text = await this.#utf8.get('h', { ...INTERNAL_CALL, consistency });
+    return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as SnapshotHead);
+  }
+
+  /**
+   * Yields the chunks of a snapshot in order.
+   *
+   * @throws ERAFT_SNAPSHOT_LOST if a newer snapshot has replaced it.
+   */
+  async *chunks({ id, bytes }: SnapshotHead): AsyncGenerator<Uint8Array> {
+    let [count, bytesRead] = [0, 0];
+    // The scan's read snapshot expires if the consumer is slow. Chunks are immutable, so resume with a new scan for as
+    // long as each scan makes progress.
+    for (let first = -1; first < count && bytesRead < bytes; ) {
+      first = count;
+      try {
+        const range = { gte: encodeKey('c', id, first), lt: encodeKey('c', id + 1) };
+        for await (const { key, value } of this.scan({ ...range, snapshot: true, ...LOCAL_READ })) {
+          if (!encodeKey('c', id, count).equals(key)) break;
+          [count, bytesRead] = [count + 1, bytesRead + value.length];
+          yield value;
+        }
+      } catch (error) {
+        if (!EraftError.is(error) || error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
+      }
+    }
+    if (bytesRead !== bytes) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'a newer snapshot has replaced this one');
+  }
+
+  /**
+   * Starts a snapshot and resolves with its id, which is higher than all earlier ids. This fences off the writes of all
+   * snapshots that were started earlier.
+   */
+  async beginSnapshot(): Promise<number> {
+    return (await this.put('w', '', INTERNAL_CALL)).revision;
+  }
+
+  putChunk(id: number, chunkIndex: number, chunk: Uint8Array): Promise<void> {
+    return this.#writeIfCurrentSnapshot(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
+  }
+
+  putHead(readHead: SnapshotHead): Promise<void> {
+    return this.#writeIfCurrentSnapshot(readHead.id, { put: 'h', value: JSON.stringify(readHead) });
+  }
+
+  /** Deletes the chunks of the snapshots whose ids are in [first, end). */
+  dropChunks(first: number, end: number, chunkBytes: number): Promise<void> {
+    return this.#deleteInSteps(encodeKey('c', first), encodeKey('c', end), chunkBytes);
+  }
+
+  dropBatchesUpTo({ position, journalBytes }: JournalPosition): Promise<void> {
+    return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position + 1), journalBytes / (position + 1));
+  }
+
+  async #writeIfCurrentSnapshot(id: number, operation: Operation): Promise<void> {
+    const { ok } = await this.transact([operation], { ...INTERNAL_CALL, when: [{ key: 'w', revision: id }] });
+    if (!ok)
+      throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot was aborted because another node started a newer one');
+  }
+
+  async #deleteInSteps(gte: Uint8Array, lt: Uint8Array, rowBytes: number): Promise<void> {
+    const limit = Math.min(DELETE_KEYS_MAX, Math.ceil(DELETE_BYTES / rowBytes));
+    for (let count = limit; count === limit; )
+      ({ count } = await this.deleteRange({ gte, lt, limit, ...INTERNAL_CALL }));
+  }
+}
+
+function encodeKey(prefix: string, ...numbers: number[]): Buffer {
+  const key = Buffer.alloc(1 + 8 * numbers.length, prefix);
+  for (const [i, number] of numbers.entries()) key.writeBigUInt64BE(BigInt(number), 1 + 8 * i);
+  return key;
+}

@@ -1,0 +1,112 @@
+import { type Bytes, byteLength } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
+import { Turn } from '../client/turn.js';
+import type { ApplyWaiters } from './apply-waiters.js';
+import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
+import type { JournalStore } from './journal-store.js';
+
+/** The limit on proposals that await a result. Their total size is bounded by the write queue of `JournalStore`. */
+const PROPOSALS_MAX = 131_072;
+/** The limit on commands per batch, and so per call of `apply`, which blocks the event loop. */
+const BATCH_COMMANDS_MAX = 4_096;
+
+/** The callers that await the commands of one batch. They share a timeout and an abort signal. */
+interface PendingBatch {
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+  readonly resolvers: ((result: unknown) => void)[];
+}
+
+/**
+ * Collects the commands of one turn into a batch, and resolves their promises when the local state machine has applied
+ * it. The client session of `JournalStore` provides ordering, retries and deduplication, as for any other write.
+ */
+export class Proposer {
+  readonly #journalStore: JournalStore;
+  readonly #waiters: ApplyWaiters;
+  readonly #proposerId: number;
+  readonly #turn: Turn;
+  readonly #writer = new BatchWriter();
+  /** The batches that await their results, by sequence. */
+  readonly #sent = new NumberMap<PendingBatch>();
+  readonly #onSent: (settled: Promise<void>) => void;
+  #openBatch: PendingBatch | null = null;
+  #sequence = 0;
+  #pendingCount = 0;
+
+  /** @param proposerId - Must be unique across all nodes and restarts. */
+  constructor(
+    journalStore: JournalStore,
+    waiters: ApplyWaiters,
+    clock: Clock,
+    proposerId: number,
+    onSent: (settled: Promise<void>) => void,
+  ) {
+    this.#journalStore = journalStore;
+    this.#waiters = waiters;
+    this.#proposerId = proposerId;
+    this.#onSent = onSent;
+    this.#turn = new Turn(clock, () => this.flush());
+  }
+
+  /** @throws ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */
+  add(command: Bytes, timeoutMs: number, signal: AbortSignal | undefined, resolve: (result: unknown) => void): void {
+    const bytes = byteLength(command);
+    if (bytes > COMMAND_BYTES_MAX) {
+      const message = `the command has ${bytes} bytes; the limit is ${COMMAND_BYTES_MAX}`;
+      throw new EraftError('ERAFT_VALUE_TOO_LARGE', message, { bytes, bytesMax: COMMAND_BYTES_MAX });
+    }
+    if (this.#pendingCount >= PROPOSALS_MAX)
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `${this.#pendingCount} proposals are pending; the limit is ${PROPOSALS_MAX}. Retry later`,
+      );
+    if (this.#openBatch?.timeoutMs !== timeoutMs || this.#openBatch.signal !== signal || !this.#writer.fits(bytes))
+      this.flush();
+    this.#writer.add(command, bytes);
+    this.#openBatch ??= { timeoutMs, signal, resolvers: [] };
+    this.#pendingCount += 1;
+    if (this.#openBatch.resolvers.push(resolve) === BATCH_COMMANDS_MAX) this.flush();
+    else this.#turn.scheduleEnd();
+  }
+
+  /** Sends the open batch, if there is one. */
+  flush(): void {
+    const batch = this.#openBatch;
+    this.#openBatch = null;
+    if (batch !== null) this.#onSent(this.#send(++this.#sequence, batch));
+  }
+
+  /** Called for every batch that is applied locally. Resolves the callers if this proposer sent the batch. */
+  onResults({ proposerId, sequence }: Batch, results: readonly unknown[]): void {
+    if (proposerId !== this.#proposerId) return;
+    let i = 0;
+    for (const resolve of this.#takeResolvers(sequence)) resolve(results[i++]);
+  }
+
+  async #send(sequence: number, batch: PendingBatch): Promise<void> {
+    const { timeoutMs, signal } = batch;
+    const deadline = this.#turn.now() + timeoutMs;
+    this.#sent.add(sequence, batch);
+    try {
+      const position = await this.#journalStore.add(this.#writer.finish(this.#proposerId, sequence), {
+        timeoutMs,
+        signal,
+      });
+      await this.#waiters.whenApplied(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
+      if (!this.#sent.has(sequence)) return;
+      const reason = 'this node lagged so far that it caught up from a snapshot';
+      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${reason}`);
+    } catch (error) {
+      for (const resolve of this.#takeResolvers(sequence)) resolve(Promise.reject(error));
+    }
+  }
+
+  #takeResolvers(sequence: number): PendingBatch['resolvers'] {
+    const resolvers = this.#sent.remove(sequence)?.resolvers ?? [];
+    this.#pendingCount -= resolvers.length;
+    return resolvers;
+  }
+}

@@ -1,0 +1,332 @@
+import { randomInt } from 'node:crypto';
+import { EventEmitter } from 'node:events';
+import type { Bytes } from '../base/bytes.js';
+import { systemClock } from '../base/clock.js';
+import { KiB, MiB } from '../base/limits.js';
+import { SILENT_LOGGER } from '../base/logger.js';
+import { traced } from '../base/tracing.js';
+import { emitSafely, safeLogger } from '../base/user-callbacks.js';
+import type { Cluster } from '../client/admin/cluster.js';
+import type { CallOptions, ClusterStatus } from '../client/key-value.js';
+import { CALL_DEFAULTS } from '../client/key-value-client.js';
+import { parseTimeout, TIMEOUT_MS_MAX, validateInteger } from '../client/options.js';
+import { keepAliveUntil } from '../embed/keep-alive.js';
+import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from '../embed/options.js';
+import { type RecoverOptions, recover } from '../embed/recovery.js';
+import type { StoreEvents } from '../embed/store.js';
+import { KvNode } from '../kv/kv-node.js';
+import type { NodeRole } from '../kv/status/status.js';
+import { StateMachineRuntime } from './runtime.js';
+import { assertStateMachine, errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
+
+/** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
+export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown, QueryResult = unknown>
+  extends NodeOptions {
+  /**
+   * The state machine to replicate. It must be in its initial state, which must be the same on all nodes. Pass a new
+   * instance to every call of `open`.
+   */
+  readonly stateMachine: StateMachine<Result, Query, QueryResult>;
+  /**
+   * The number of command bytes after which a snapshot is taken automatically. If the previous snapshot was larger, its
+   * size is used instead. At least 1. Default: 16 MiB.
+   */
+  readonly snapshotAfterBytes?: number | undefined;
+}
+
+/**
+ * The events of a {@link ReplicatedStateMachine}. `leader`, `state` and `failed` are the same as for a `Store`. After
+ * `failed`, all calls reject with `ERAFT_FAILED` and the node closes itself.
+ */
+export interface ReplicatedStateMachineEvents extends Pick<StoreEvents, 'leader' | 'state' | 'failed'> {
+  /**
+   * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
+   */
+  snapshotFailed: [error: unknown];
+}
+
+/** The methods that list and change the nodes of a replicated state machine's cluster. See {@link Cluster}. */
+export type ClusterMembership = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
+
+type Listener<N extends keyof ReplicatedStateMachineEvents> = (...args: ReplicatedStateMachineEvents[N]) => void;
+
+const SNAPSHOT_AFTER_BYTES = 16 * MiB;
+const CHUNK_BYTES = 256 * KiB;
+const RANDOM_RANGE = 2 ** 48 - 1;
+/** The state machines that were already opened. Reopening one would apply its commands a second time. */
+const openedMachines = new WeakSet<StateMachine>();
+
+/**
+ * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
+ * order. The state lives in memory, and is rebuilt after a restart from a snapshot and the commands after it. See
+ * docs/engine.md for a guide.
+ *
+ * @typeParam Result - The result of one command.
+ * @typeParam Query - The argument of `query`.
+ * @typeParam QueryResult - The result of `query`.
+ * @example
+ * const counter = await ReplicatedStateMachine.open({ dir: './counter', stateMachine: new Counter() });
+ * await counter.propose('5');
+ * console.log(await counter.query('sum'));
+ * await counter.close();
+ */
+export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResult = unknown>
+  implements AsyncDisposable
+{
+  /**
+   * Lists and changes the cluster's nodes.
+   *
+   * @example
+   * const nodes = await counter.cluster.nodes();
+   */
+  readonly cluster: ClusterMembership;
+  readonly #node: KvNode;
+  readonly #runtime: StateMachineRuntime;
+  readonly #timeoutMs: number;
+  readonly #events = new EventEmitter();
+  #closing: Promise<void> | undefined;
+
+  private constructor(node: KvNode, options: ReplicatedStateMachineOptions, timeoutMs: number) {
+    const logger = safeLogger(options.logger ?? SILENT_LOGGER);
+    this.#node = node;
+    this.#timeoutMs = timeoutMs;
+    this.#runtime = new StateMachineRuntime(node, {
+      stateMachine: options.stateMachine,
+      snapshotAfterBytes: options.snapshotAfterBytes ?? SNAPSHOT_AFTER_BYTES,
+      chunkBytes: CHUNK_BYTES,
+      timeoutMs,
+      clock: systemClock({ keepAlive: false }),
+      keepAliveClock: systemClock({ keepAlive: true }),
+      random: () => randomInt(RANDOM_RANGE) / RANDOM_RANGE,
+      onFailed: (error) => {
+        logger.error('the replicated state machine has stopped after a fatal error', { problem: error.message });
+        // Close the node so that another one can lead. A close error is reported to any later caller of `close`.
+        this.close().catch(() => undefined);
+        emitSafely(this.#events, 'failed', error);
+      },
+      onSnapshotFailed: (error) => {
+        logger.warn('cannot take a snapshot of the state machine', { problem: errorMessage(error) });
+        emitSafely(this.#events, 'snapshotFailed', error);
+      },
+    });
+    this.cluster = membershipOf(this.#runtime.journalStore.cluster);
+    node.events.on('leader', (leader) => this.#events.emit('leader', leader));
+    node.events.on('state', (role, term) => this.#events.emit('state', role, term));
+  }
+
+  /**
+   * Opens a node, and creates its data directory if necessary. Resolves when the state has been rebuilt from local
+   * data. Call {@link ready} to wait until the node has also caught up with the cluster.
+   *
+   * @param options - The state machine, the data directory and, for a cluster, `id` and `peers` or `join`.
+   * @returns The open node. Call {@link close} to release its data directory.
+   * @throws {@link EraftError} `ERAFT_CANNOT_APPLY` if `apply` or `restore` throws during the rebuild,
+   *   `ERAFT_DATA_MISMATCH` if the directory belongs to a `Store`, or any error of `Store.open`.
+   * @throws TypeError if `stateMachine` lacks a method or was opened before.
+   * @example
+   * const counter = await ReplicatedStateMachine.open({
+   *   dir: './node-1',
+   *   id: 1,
+   *   peers: { 1: 'a:2470', 2: 'b:2470', 3: 'c:2470' },
+   *   stateMachine: new Counter(),
+   * });
+   */
+  static async open<Result, Query, QueryResult>(
+    options: ReplicatedStateMachineOptions<Result, Query, QueryResult>,
+  ): Promise<ReplicatedStateMachine<Result, Query, QueryResult>> {
+    validateNodeOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
+    const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
+    assertStateMachine(stateMachine);
+    if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
+    const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
+    if (openedMachines.has(stateMachine))
+      throw new TypeError('this stateMachine instance was already opened. Create a new instance');
+    const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'engine' });
+    openedMachines.add(stateMachine);
+    const node = await keepAliveUntil(opening).catch((error: unknown) => {
+      openedMachines.delete(stateMachine);
+      throw error;
+    });
+    const instance = new ReplicatedStateMachine<Result, Query, QueryResult>(node, options, timeoutMs);
+    const { rebuilt } = instance.#runtime;
+    // Do not wait for the rebuild before the cluster has formed. There is nothing to rebuild yet, and the caller may
+    // open the other nodes only after this call returns.
+    const isAwaitingPeers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
+    try {
+      if (isAwaitingPeers)
+        rebuilt.catch(() => undefined); // reported through the 'failed' event
+      else await keepAliveUntil(rebuilt);
+      return instance;
+    } catch (error) {
+      await instance.close();
+      throw error;
+    }
+  }
+
+  /**
+   * Performs an unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost
+   * permanently. Commands that this node had not received are lost. The options, result and errors are those of
+   * `Store.recover`.
+   *
+   * @example
+   * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
+   */
+  static recover(options: RecoverOptions): Promise<string | null> {
+    return keepAliveUntil(recover(options));
+  }
+
+  /** This node's id in the cluster. */
+  get id(): number {
+    return this.#node.id;
+  }
+
+  /** The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed. */
+  get clusterId(): string {
+    return this.#node.clusterId;
+  }
+
+  /** The leader that this node currently knows. `id` is its node id, or 0 if no leader is known. */
+  get leader(): { readonly id: number } {
+    return this.#node.service.leader;
+  }
+
+  /** This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. */
+  get role(): NodeRole {
+    return this.#node.service.role;
+  }
+
+  /**
+   * Waits until there is a leader and the local state includes every command that was acknowledged before this call.
+   *
+   * @param options.timeoutMs - The longest time to wait, in milliseconds. Default: no limit.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` on timeout, `ERAFT_ABORTED`, `ERAFT_FAILED`
+   *   or `ERAFT_CLOSED`.
+   * @example
+   * await counter.ready({ timeoutMs: 10_000 });
+   */
+  ready(options?: CallOptions): Promise<void> {
+    return this.#runtime.read(() => undefined, {
+      signal: options?.signal,
+      timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX,
+    });
+  }
+
+  /**
+   * Replicates `command` and applies it on every node. It can be called on any node. Each call is applied at most once,
+   * and exactly once if it resolves. Commands from one node are applied in call order.
+   *
+   * @param command - Bytes, or a string that is encoded as UTF-8. At most 1,048,556 bytes.
+   * @param options.timeoutMs - The timeout in milliseconds. Default: the `timeoutMs` given to `open`, or 5,000.
+   * @returns The result that the local `apply` returned, once the command is durable on a quorum and applied on this
+   *   node.
+   * @throws {@link EraftError} whose `outcome` is `'not-applied'` or `'unknown'`. Calling again after `'unknown'` may
+   *   apply the command twice. The codes include:
+   * - `ERAFT_VALUE_TOO_LARGE` if the command exceeds the size limit.
+   * - `ERAFT_OVERLOADED` if 131,072 proposals are already pending.
+   * - `ERAFT_UNAVAILABLE` or `ERAFT_TIMEOUT` on timeout.
+   * - `ERAFT_OUTCOME_UNKNOWN` if this node caught up from a snapshot, and so never computed the result.
+   * - `ERAFT_FAILED` or `ERAFT_CLOSED` if the node has stopped.
+   * @example
+   * const sum = await counter.propose('5');
+   */
+  propose(command: Bytes, options?: CallOptions): Promise<Result> {
+    return traced('Replica', 'propose', undefined, () => this.#runtime.propose(command, options)) as Promise<Result>;
+  }
+
+  /**
+   * Runs a read-only query on the local state machine. A linearizable query first waits for a ReadIndex round, which
+   * needs a quorum but no disk write.
+   *
+   * @param query - Any value. It is passed to the state machine's `query` method without being copied.
+   * @param options.consistency - `'linearizable'` (the default) or `'stale'`.
+   * @param options.timeoutMs - The timeout in milliseconds. Default: the `timeoutMs` given to `open`, or 5,000.
+   * @returns The value that the state machine's `query` method returned.
+   * @throws {@link EraftError} `ERAFT_UNAVAILABLE` or `ERAFT_READ_TIMEOUT` on timeout, `ERAFT_OVERLOADED` if 131,072
+   *   calls are already pending, or `ERAFT_FAILED` or `ERAFT_CLOSED` if the node has stopped. An error that the state
+   *   machine's `query` throws is passed through.
+   * @example
+   * const sum = await counter.query('sum');
+   * const possiblyOld = await counter.query('sum', { consistency: 'stale' });
+   */
+  query(query: Query, options?: QueryOptions): Promise<QueryResult> {
+    return traced('Replica', 'query', undefined, () => this.#runtime.query(query, options)) as Promise<QueryResult>;
+  }
+
+  /**
+   * Takes a snapshot and replicates it to all nodes. Resolves when a snapshot includes every command that this node had
+   * applied at the time of the call. Calling it is optional, because snapshots are also taken automatically.
+   *
+   * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if another node starts a snapshot concurrently, or
+   *   `ERAFT_UNAVAILABLE` if this node is catching up. An error that the state machine's `snapshot` throws is passed
+   *   through.
+   * @example
+   * await counter.snapshot();
+   */
+  snapshot(): Promise<void> {
+    return this.#runtime.snapshot();
+  }
+
+  /**
+   * Collects the status of every node. A node that does not respond is reported as unreachable.
+   *
+   * @example
+   * const { leader, nodes } = await counter.status();
+   */
+  status(options?: CallOptions): Promise<ClusterStatus> {
+    return this.#runtime.journalStore.status(options);
+  }
+
+  /**
+   * Adds a listener for one of the {@link ReplicatedStateMachineEvents}.
+   *
+   * @example
+   * counter.on('failed', (error) => console.error(error));
+   */
+  on<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+    this.#events.on(event, listener);
+    return this;
+  }
+
+  /** Adds a listener that is removed after its first call. */
+  once<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+    this.#events.once(event, listener);
+    return this;
+  }
+
+  /** Removes a listener that was added with `on` or `once`. */
+  off<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+    this.#events.off(event, listener);
+    return this;
+  }
+
+  /**
+   * Waits for pending calls, transfers leadership if this node leads, and stops the node. The data directory can then
+   * be opened again. It is safe to call this more than once.
+   *
+   * @param options.timeoutMs - How long to wait for pending calls before they are rejected, in milliseconds. Default:
+   *   the `timeoutMs` given to `open`, or 5,000.
+   * @example
+   * await counter.close();
+   */
+  async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    const timeoutMs = parseTimeout(options?.timeoutMs, this.#timeoutMs);
+    this.#closing ??= keepAliveUntil(this.#runtime.close(timeoutMs).then(() => this.#node.close()));
+    await this.#closing;
+  }
+
+  /** Calls {@link close} at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+}
+
+/** Exposes only the membership methods. Shard operations are excluded because every node needs the whole journal. */
+function membershipOf(cluster: Cluster): ClusterMembership {
+  return {
+    nodes: (options) => cluster.nodes(options),
+    remove: (node, options) => cluster.remove(node, options),
+    replace: (node, replacement, options) => cluster.replace(node, replacement, options),
+    lead: (node, options) => cluster.lead(node, { ...options, shard: undefined }),
+    setVoters: (count, options) => cluster.setVoters(count, options),
+  };
+}

@@ -1,0 +1,165 @@
+// Connects the parts that replicate an application's own state machine on one node.
+//
+// Commands and snapshots are stored as keys of a private replicated key-value store (journal-store.ts). proposer.ts appends
+// batches to the journal in that store, applier.ts applies them on every node, and snapshotter.ts compacts the journal.
+// The store provides consensus, sessions, membership, persistence and catch-up.
+//
+// The public API is in replicated-state-machine.ts. This module may import ts/embed, ts/kv, ts/client and the layers below them.
+
+import { assertBytes, type Bytes } from '../base/bytes.js';
+import type { Clock, Random } from '../base/clock.js';
+import { EraftError, type Outcome } from '../base/errors.js';
+import { PendingCalls } from '../base/pending-calls.js';
+import type { CallOptions } from '../client/key-value.js';
+import { LocalTransport } from '../client/local-transport.js';
+import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '../client/options.js';
+import type { KvNode } from '../kv/kv-node.js';
+import { CONSISTENCY } from '../proto/read-batch.js';
+import { Applier } from './applier.js';
+import { ApplyWaiters } from './apply-waiters.js';
+import { JournalStore } from './journal-store.js';
+import { Proposer } from './proposer.js';
+import { type SnapshotOptions, Snapshotter } from './snapshotter.js';
+import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
+
+const CALLS_MAX = 131_072;
+
+export interface RuntimeOptions extends SnapshotOptions {
+  readonly stateMachine: StateMachine;
+  /** A clock with the same time as `clock`, whose timers keep the process alive. */
+  readonly keepAliveClock: Clock;
+  /** A random source whose values must differ between processes. */
+  readonly random: Random;
+  readonly timeoutMs: number;
+  /** Called once after a fatal error. All later calls are rejected. */
+  readonly onFailed: (error: EraftError) => void;
+  readonly onSnapshotFailed: (error: unknown) => void;
+}
+
+export class StateMachineRuntime {
+  readonly journalStore: JournalStore;
+  /** Resolves when the state machine has been rebuilt from this node's local store. Rejects if that fails. */
+  readonly rebuilt: Promise<void>;
+  readonly #options: RuntimeOptions;
+  readonly #transport: LocalTransport;
+  readonly #applier: Applier;
+  readonly #waiters: ApplyWaiters;
+  readonly #proposer: Proposer;
+  readonly #snapshotter: Snapshotter;
+  /** The batches and queries that have not settled yet. */
+  readonly #calls = new PendingCalls();
+  #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
+  /** Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted. */
+  #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
+  #hasFailed = false;
+
+  constructor(node: KvNode, options: RuntimeOptions) {
+    const { stateMachine, clock, keepAliveClock, random, timeoutMs } = options;
+    this.#options = options;
+    this.rebuilt = new Promise((resolve, reject) => {
+      this.#rebuilding = { resolve, reject };
+    });
+    this.#transport = new LocalTransport(node.service);
+    this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
+    this.#applier = new Applier(stateMachine, this.journalStore, clock, {
+      onResults: (batch, results) => this.#proposer.onResults(batch, results),
+      onProgress: () => {
+        this.#waiters.resumeReady();
+        if (node.service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
+      },
+      onCaughtUp: () => this.#rebuilding?.resolve(),
+      onFailed: (error) => this.#fail(error),
+    });
+    this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
+    this.#proposer = new Proposer(
+      this.journalStore,
+      this.#waiters,
+      clock,
+      random(),
+      (settled) => void this.#calls.track(settled),
+    );
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
+    node.events.on('failed', (error) => this.#fail(error));
+    node.applyEagerly(() => this.#applier.wake());
+    this.#applier.wake();
+  }
+
+  propose(command: Bytes, options?: CallOptions): Promise<unknown> {
+    return new Promise((resolve) => {
+      if (!(command instanceof Uint8Array)) assertBytes(command, 'command');
+      assertOptionsObject(options);
+      if (this.#createRejection !== null) throw this.#createRejection('not-applied');
+      this.#proposer.add(
+        command,
+        parseTimeout(options?.timeoutMs, this.#options.timeoutMs),
+        parseSignal(options),
+        resolve,
+      );
+    });
+  }
+
+  query(query: unknown, options?: QueryOptions): Promise<unknown> {
+    return this.read(() => this.#options.stateMachine.query(query), options);
+  }
+
+  /** Calls `readState` once the state machine is as up to date as `options.consistency` requires. */
+  read<T>(readState: () => T, options?: QueryOptions): Promise<T> {
+    return this.#calls.track(this.#read(readState, options));
+  }
+
+  async snapshot(): Promise<void> {
+    if (this.#createRejection !== null) throw this.#createRejection(undefined);
+    await this.#calls.track(this.#snapshotter.snapshotNow());
+  }
+
+  /** Waits up to `timeoutMs` for pending calls, then rejects those that remain. Does not close the node. */
+  async close(timeoutMs: number): Promise<void> {
+    this.#createRejection ??= (outcome) =>
+      new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });
+    this.#proposer.flush();
+    await new Promise<void>((resolve) => {
+      const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
+      const calls = this.#calls.promises;
+      void Promise.allSettled(calls).then(() => resolve(timer.cancel()));
+    });
+    this.#applier.stop();
+    this.#waiters.rejectAll(this.#createRejection);
+    await this.journalStore.close({ timeoutMs: 1 });
+  }
+
+  // SAFETY: linearizable queries, on any node.
+  // Claim:   a query observes every command that any node had applied when the query started.
+  // Why:     such a command is committed, so a linearizable read of the journal's last position includes it. The query
+  //          waits until the local state machine has reached that position.
+  // Tested:  test/state-machine/simulation.test.ts.
+  async #read<T>(readState: () => T, options: QueryOptions | undefined): Promise<T> {
+    assertOptionsObject(options);
+    if (this.#createRejection !== null) throw this.#createRejection(undefined);
+    if (this.#calls.size >= CALLS_MAX)
+      throw new EraftError(
+        'ERAFT_OVERLOADED',
+        `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`,
+      );
+    const [timeoutMs, signal] = [parseTimeout(options?.timeoutMs, this.#options.timeoutMs), parseSignal(options)];
+    const deadline = this.#options.clock.now() + timeoutMs;
+    const isStale = parseReadMode(options).consistency === CONSISTENCY.stale;
+    const position = isStale ? 0 : await this.journalStore.lastPosition({ timeoutMs, signal });
+    return await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, readState);
+  }
+
+  readonly #onSnapshotFailed = (error: unknown): void => {
+    if (this.#createRejection === null) this.#options.onSnapshotFailed(error);
+  };
+
+  #fail(error: unknown): void {
+    if (this.#hasFailed) return;
+    this.#hasFailed = true;
+    const cause = EraftError.is(error) && error.code === 'ERAFT_FAILED' ? error.cause : error;
+    this.#createRejection = (outcome) => new EraftError('ERAFT_FAILED', errorMessage(error), { cause, outcome });
+    this.#applier.stop();
+    this.#rebuilding?.reject(error);
+    this.#waiters.rejectAll(this.#createRejection);
+    this.#transport.end(this.#createRejection(undefined));
+    this.#options.onFailed(this.#createRejection(undefined));
+  }
+}

@@ -1,0 +1,156 @@
+import type { Bytes } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import type { Applier } from './applier.js';
+import { type JournalStore, NO_SNAPSHOT, type SnapshotHead } from './journal-store.js';
+import { packChunks } from './snapshot-framing.js';
+
+/** The limit on concurrent chunk writes, which bounds how long proposals queue after them. */
+export const CHUNKS_IN_FLIGHT_MAX = 4;
+/**
+ * The limit on chunks that were read from the state machine but are not yet written. A state that fits within it blocks
+ * `apply` only while it is being copied.
+ */
+const CHUNKS_BUFFERED_MAX = 256;
+const RETRY_MS = 2_000;
+/** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
+const STALL_TIMEOUT_MS = 60_000;
+
+export interface SnapshotOptions {
+  readonly clock: Clock;
+  readonly snapshotAfterBytes: number;
+  readonly chunkBytes: number;
+}
+
+// SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
+// Claim:   at every log index, the head refers to a complete snapshot, and all later batches exist.
+// Why:     a head is written only after all its chunks, and only if no newer snapshot was started. So head ids
+//          increase,
+//          and the head that is read after starting a snapshot is the one that it replaces. So positions increase too.
+//          Only two things are deleted: chunks that no future head can refer to, and batches up to the previous head.
+//          Both deletions are safe however late they are applied.
+// Assumes: `JournalStore.putHead` is a conditional write.
+// Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
+/**
+ * Writes snapshots of the application's state machine to the replicated store, and deletes the data that they
+ * supersede.
+ */
+export class Snapshotter {
+  readonly #journalStore: JournalStore;
+  readonly #applier: Applier;
+  readonly #options: SnapshotOptions;
+  /** The head as it was last read or written. Another node may have written a newer one since. */
+  #head: SnapshotHead = NO_SNAPSHOT;
+  #inProgress: Promise<void> | null = null;
+  #retryAt = Number.NEGATIVE_INFINITY;
+
+  constructor(journalStore: JournalStore, applier: Applier, options: SnapshotOptions) {
+    this.#journalStore = journalStore;
+    this.#applier = applier;
+    this.#options = options;
+  }
+
+  /**
+   * A snapshot is due only after the journal has grown by at least the previous snapshot's size, so a large state is
+   * written rarely.
+   */
+  get #isDue(): boolean {
+    const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#head.journalBytes;
+    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#head.bytes);
+  }
+
+  /** Starts a snapshot if one is due and none is in progress. */
+  startIfDue(onFailed: (error: unknown) => void): void {
+    const { clock } = this.#options;
+    if (this.#inProgress !== null || !this.#isDue || clock.now() < this.#retryAt) return;
+    this.#start(() => this.#isDue).catch((error: unknown) => {
+      this.#retryAt = clock.now() + RETRY_MS;
+      onFailed(error);
+    });
+  }
+
+  /** Resolves when a snapshot includes every batch that is currently applied on this node. */
+  async snapshotNow(): Promise<void> {
+    const { position } = this.#applier.applied;
+    while (this.#inProgress !== null) await this.#inProgress.catch(() => undefined);
+    await this.#start(() => this.#head.position < position);
+  }
+
+  #start(isNeeded: () => boolean): Promise<void> {
+    this.#inProgress = this.#takeSnapshot(isNeeded).finally(() => {
+      this.#inProgress = null;
+    });
+    return this.#inProgress;
+  }
+
+  async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
+    const [journalStore, applier, { chunkBytes }] = [this.#journalStore, this.#applier, this.#options];
+    this.#head = await journalStore.readHead('linearizable');
+    if (!isNeeded()) return;
+    const id = await journalStore.beginSnapshot();
+    const previous = await journalStore.readHead('linearizable');
+    await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
+    const { applied } = applier;
+    if (applied.position <= previous.position) return;
+    if (!applier.hasApplied(0))
+      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
+    const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
+    await Promise.all(writes);
+    const head = { ...applied, id, bytes };
+    await journalStore.putHead(head);
+    this.#head = head;
+    await journalStore.dropChunks(0, id, chunkBytes);
+    // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
+    await journalStore.dropBatchesUpTo(previous);
+  }
+
+  async *#withStallTimeout(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
+    try {
+      for (;;) {
+        const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
+          const timer = this.#options.clock.after(STALL_TIMEOUT_MS, () =>
+            reject(
+              new Error(`the state machine did not produce the next snapshot chunk within ${STALL_TIMEOUT_MS} ms`),
+            ),
+          );
+          chunks
+            .next()
+            .finally(() => timer.cancel())
+            .then(resolve, reject);
+        });
+        if (next.done === true) return;
+        yield next.value;
+      }
+    } finally {
+      chunks.return(undefined).catch(() => undefined); // not awaited, because a stalled generator may never return
+    }
+  }
+
+  /**
+   * Writes the pieces as chunks. Resolves as soon as the last piece was read, with the writes that may still be in
+   * flight.
+   */
+  async #writeChunks(
+    id: number,
+    pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
+  ): Promise<{ bytes: number; writes: Promise<void>[] }> {
+    const writes: Promise<void>[] = [];
+    let failedWrite: Promise<void> | undefined;
+    let [count, bytes] = [0, 0];
+    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
+      if (failedWrite !== undefined) await failedWrite;
+      const chunkIndex = count++;
+      bytes += chunk.length;
+      const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() =>
+        this.#journalStore.putChunk(id, chunkIndex, chunk),
+      );
+      write.catch(() => {
+        failedWrite ??= write;
+      });
+      writes.push(write);
+      if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
+      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve)); // yield, so that heartbeats are sent
+    }
+    return { bytes, writes };
+  }
+}
