@@ -43,8 +43,8 @@ export function buildRedisRow(
   };
 }
 
-function byName<N extends string, T>(names: readonly N[], valueOf: (name: N) => T): Record<N, T> {
-  return Object.fromEntries(names.map((name) => [name, valueOf(name)])) as Record<N, T>;
+function byName<N extends string, T>(names: readonly N[], valueFor: (name: N) => T): Record<N, T> {
+  return Object.fromEntries(names.map((name) => [name, valueFor(name)])) as Record<N, T>;
 }
 
 const HEADER = ['workload', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];

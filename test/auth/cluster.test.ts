@@ -88,7 +88,7 @@ authNodeTest('a replayed issue request does not restore a revoked token', async 
   await socket.next();
   const hash = hashToken('token');
   const issue = async (): Promise<number> => {
-    socket.send(encodeJson({ what: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
+    socket.send(encodeJson({ type: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
     while ((await socket.next())[0] !== FRAME.usersReply);
     return await whoamiStatus(address, 'token');
   };

@@ -74,7 +74,7 @@ test('with an entry that cannot be applied, eraft serve reports the cause in its
   assert.equal(health.status, 503);
   const status = await (await fetch(`http://${address}/v1/status`)).text();
   assert.match(status, /"role":"failed"/);
-  assertMentions(JSON.parse(status).replicas[0].problem, 'ERAFT_CANNOT_APPLY', index);
+  assertMentions(JSON.parse(status).nodes[0].problem, 'ERAFT_CANNOT_APPLY', index);
   const exited = once(child, 'exit');
   child.kill('SIGTERM');
   assert.deepEqual(await exited, [0, null]);

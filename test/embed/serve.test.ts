@@ -22,7 +22,7 @@ storeTest(
     const { address } = await store.serve(ANY_PORT);
     const run = (...args: string[]) => eraft([...args, '--endpoints', address]);
     assert.equal((await run('get', 'k')).stdout, 'v');
-    assert.equal(JSON.parse((await run('status', '--json')).stdout).replicas[0].address, address);
+    assert.equal(JSON.parse((await run('status', '--json')).stdout).nodes[0].address, address);
     assert.equal((await run('backup', join(dir, 'copy'))).code, 0);
     const { commitIndex } = await store.metrics();
     assert.match(

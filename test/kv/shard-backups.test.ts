@@ -18,7 +18,7 @@ const assertGolden = goldenFile(import.meta.url);
 
 const KEYS = [...'abcdefghijklmnopqrst'];
 /** Returns an incompressible value for `key`. About three such values fill one part of a backup. */
-const valueOf = (key: string): string =>
+const valueFor = (key: string): string =>
   Array.from({ length: 2_000 }, (_, i) => createHash('sha512').update(`${key}${i}`).digest('base64')).join('');
 
 /** Starts five nodes with four shards. Also returns a node, `backupNode`, that has no replica of `remoteShard`. */
@@ -29,7 +29,7 @@ async function startShardedCluster(
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   for (const key of KEYS) {
-    assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key, value: valueOf(key) }]))), 'written');
+    assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key, value: valueFor(key) }]))), 'written');
   }
   for (const key of ['f', 'k', 'p']) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
   for (;;) {
@@ -49,7 +49,7 @@ async function startShardedCluster(
 
 function assertCompleteBackup(bytes: Buffer | string): void {
   assert.ok(bytes instanceof Buffer, String(bytes));
-  const entries = [...readBackupEntries(bytes)].map(([key, { value }]) => [key, value === valueOf(key)]);
+  const entries = [...readBackupEntries(bytes)].map(([key, { value }]) => [key, value === valueFor(key)]);
   assert.deepEqual(
     entries,
     KEYS.map((key) => [key, true]),

@@ -244,7 +244,7 @@ for (const backend of HTTP_BACKENDS) {
           '/v1/status',
         );
         assert.deepEqual([status.json.clusterId, status.json.leader], [node.clusterId, 1]);
-        assert.equal(status.json.replicas[0]?.role, 'leader');
+        assert.equal(status.json.nodes[0]?.role, 'leader');
         assert.equal((await http(port, '/health')).status, 200);
         assert.deepEqual((await httpJson(port, '/ready')).json, { ready: true, role: 'leader', leader: 1 });
         const metrics = (await http(port, '/metrics')).body.toString();

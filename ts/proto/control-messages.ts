@@ -170,7 +170,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
       leader: isNonNegativeInteger,
       hasSteppedDown: isBoolean,
       bytes: isNonNegativeInteger,
-      conf: isNonNegativeInteger,
+      confIndex: isNonNegativeInteger,
     },
     origin: isOptional(isOrigin),
   },
@@ -184,7 +184,7 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
 function isControlMessage(message: unknown): message is ControlMessage {
   if (typeof message !== 'object' || message === null) return false;
   const fields = message as Readonly<Record<string, unknown>>;
-  const { what: type, group } = fields;
+  const { type, group } = fields;
   if (typeof type !== 'string' || !Object.hasOwn(FIELD_VALIDATORS, type) || !isUint32Id(group)) return false;
   return Object.entries(FIELD_VALIDATORS[type as ControlMessage['type']]).every(([name, check]) => check(fields[name]));
 }

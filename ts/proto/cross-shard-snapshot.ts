@@ -96,7 +96,7 @@ export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotReque
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSnapshotRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'what'))?.(request) !== true)
+  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'type'))?.(request) !== true)
     throw malformed('invalid cross-shard snapshot request');
   return sanitizeRequest(request as CrossShardSnapshotRequest);
 }

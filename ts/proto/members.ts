@@ -133,14 +133,14 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
     if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
     throw malformed(`${name} must be an integer from 1 to ${max}`);
   };
-  switch (fields.what) {
+  switch (fields.type) {
     case 'list':
       return { type: 'list' };
     case 'join':
       return {
         type: 'join',
         ...(fields.id === undefined ? {} : { id: readInteger('id', UINT32_MAX) }),
-        isRetry: fields.again === true,
+        isRetry: fields.isRetry === true,
         ...(fields.kind === 'engine' ? { kind: 'engine' } : {}),
         uid: matchString(fields.uid, UID_PATTERN),
         address: matchString(fields.address, ADDRESS_PATTERN),

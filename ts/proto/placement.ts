@@ -99,19 +99,10 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const {
-    what: type,
-    at,
-    key,
-    shard,
-    node,
-    nodes,
-    count,
-    by,
-    limit,
-    start,
-    end,
-  } = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
+  const { type, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
+    body,
+    JSON_BYTES_MAX,
+  ) as Readonly<Record<string, unknown>>;
   switch (type) {
     case 'shards':
       return at === undefined ? { type } : { type, at: requireInteger(at, Number.MAX_SAFE_INTEGER) };

@@ -194,7 +194,7 @@ function isClusterStatus(value: unknown): value is ClusterStatus {
   if (!isObject(value)) return false;
   const leader = value.leader;
   if (typeof value.clusterId !== 'string' || !(leader === null || typeof leader === 'number')) return false;
-  const nodes = value.replicas;
+  const nodes = value.nodes;
   return Array.isArray(nodes) && nodes.every(isNodeStatus);
 }
 

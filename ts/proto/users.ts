@@ -126,7 +126,7 @@ export function prefixToBytes(prefix: JsonBytes): Buffer {
  */
 export function decodeUsersRequest(body: Uint8Array): UsersRequest {
   const fields = requireObject(decodeJson(body, USERS_REQUEST_BYTES_MAX), 'the request');
-  const { what: type } = fields;
+  const { type } = fields;
   if (type === 'list' || type === 'whoami' || type === 'refresh') return { type };
   const name = validateUserName(fields.name);
   const change = requireHex(fields.change, 16, 'change');

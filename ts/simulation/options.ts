@@ -117,7 +117,7 @@ export function resolveSettings(options: SimulationOptions): Settings {
     commandBytesMax = KiB,
   } = options;
   const values = { seed, replicas, durationMs, faults, commandBytesMax };
-  const names = ['stateMachine', 'command', 'question', 'invariant', 'state', 'log', ...Object.keys(values)];
+  const names = ['stateMachine', 'command', 'query', 'invariant', 'state', 'log', ...Object.keys(values)];
   assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(replicas, 'replicas', 1, 7);

@@ -63,7 +63,7 @@ export async function backupValues({ client }: ShardedHarness): Promise<string[]
 }
 
 const isSnapshotStep = (frame: Uint8Array, stepName: SnapshotStep['type']): boolean =>
-  Buffer.from(frame).includes(`"what":"${stepName}"`);
+  Buffer.from(frame).includes(`"type":"${stepName}"`);
 
 /**
  * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the

@@ -131,7 +131,7 @@ export class UserHandler {
     const { id, ids } = this.#context.multiRaft.membership;
     const requestRefresh = (node: number): Promise<void> =>
       new Promise((resolve) => {
-        const frame = encodeJson({ what: 'refresh' }, FRAME.users, META_GROUP, 0);
+        const frame = encodeJson({ type: 'refresh' }, FRAME.users, META_GROUP, 0);
         if (!this.#sendToPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
       });
     await Promise.allSettled([this.#refresher?.refresh(), ...ids.filter((node) => node !== id).map(requestRefresh)]);
