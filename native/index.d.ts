@@ -4,7 +4,7 @@
  * One data folder, as one JavaScript thread holds it.
  *
  * Indexes, terms, revisions and tickets are integers below 2^53. Byte ranges are lent for the length of the call;
- * what outlives it is copied. Every method but `open`, `close`, `setMemberKnown`,
+ * what outlives it is copied. Every method but `open`, `close`, `markInitialized`,
  * `setRepaired` and `digest` returns without touching a disk.
  * Thrown errors carry an ERAFT_* name as `code`.
  */
@@ -24,35 +24,35 @@ export declare class Engine {
    */
   static attach(token: number, onProgress: () => void): Engine
   /** Forgets an in-memory disk that no engine uses any more. */
-  static forgetMemory(name: string): void
+  static deleteMemoryDisk(name: string): void
   /**
    * Copies an in-memory disk with a data folder, which nobody has open, to a new one.
    *
    * Throws ERAFT_DATA_LOCKED while it is open, ERAFT_DATA_MISSING when there is no data folder on it.
    */
-  static copyMemory(from: string, to: string): void
+  static copyMemoryDisk(from: string, to: string): void
   /**
    * What the data folder on an in-memory disk says of other replicas, as the next opening would find it.
    *
    * Throws ERAFT_DATA_MISSING when there is no data folder on it.
    */
-  static memoryNotes(name: string): Uint8Array
+  static readMemoryDiskMembership(name: string): Uint8Array
   /** Limits the bytes of an in-memory disk: of the log's files, and as many of the store's tables. -1: unlimited. */
-  static limitMemory(name: string, bytes: number): void
+  static setMemoryDiskCapacity(name: string, bytes: number): void
   /** The next so many writes into the store on this in-memory disk fail, and the next so many flushes of it. */
-  static failMemoryStore(name: string, writes: number, flushes: number): void
+  static injectStoreFailures(name: string, writes: number, flushes: number): void
   /**
    * Stores opened on this in-memory disk from now on keep at most so many sessions of a group. All replicas of a cluster
    * must keep as many.
    */
-  static limitMemorySessions(name: string, sessions: number): void
+  static setMemoryDiskSessionLimit(name: string, sessions: number): void
   /**
    * Changes a few bits in one frame of a log on an in-memory disk that nobody has open, chosen by `seed` among those that
    * were durable. Returns what was done, in one line; '' when there is no such frame.
    *
    * Throws ERAFT_DATA_LOCKED while the disk is open.
    */
-  static rotMemory(name: string, seed: number): string
+  static corruptMemoryDisk(name: string, seed: number): string
   /** Names this engine within the process, for `attach`. */
   get token(): number
   /** Whose folder this is. */
@@ -63,17 +63,17 @@ export declare class Engine {
    * Marks the folder as one that may have promised something; durable on return. Blocks: once in a replica's life,
    * before its first vote or acknowledgement.
    */
-  setMemberKnown(): void
+  markInitialized(): void
   /** The number of this opening of the folder, 16 hexadecimal digits: no other has it. Zeros when opened without `repair`. */
-  opening(): string
+  incarnation(): string
   /** Was that an opening of this folder? */
-  hasOpening(opening: string): boolean
-  /** What `setNotes` was last given, in this opening or an earlier one. */
-  notes(): Uint8Array
+  hasIncarnation(incarnation: string): boolean
+  /** What `setMembershipRecord` was last given, in this opening or an earlier one. */
+  membershipRecord(): Uint8Array
   /** Keeps what was noted of other replicas: on disk soon, and without a word about it. */
-  setNotes(notes: Uint8Array): void
+  setMembershipRecord(bytes: Uint8Array): void
   /** This folder may have forgotten promises: each opening tells it as `EngineGroup.damaged`, until `setRepaired`. On disk soon. */
-  setDoubt(why: string): void
+  setRollbackSuspected(reason: string): void
   /**
    * Lets `onProgress` be called again, and writes into `out`: durable, failed, diskFull, syncPendingMicros,
    * resultsBytes, answersBytes, logBytes, storeBytes, queuedBytes, applyRuns, flushRuns, durableVotes, births.
@@ -91,7 +91,7 @@ export declare class Engine {
   crash(seed: number): void
   /** In-memory disk: the n-th file operation from now (1 = the next) fails. */
   failOperation(n: number, kind: 'error' | 'full' | 'short' | 'power-loss'): void
-  /** In-memory disk: see `limitMemory`. */
+  /** In-memory disk: see `setMemoryDiskCapacity`. */
   setCapacity(bytes: number): void
   /**
    * Closes the engine for every attachment (called on what `open` gave), or lets go of it (on what `attach` gave).
@@ -99,40 +99,40 @@ export declare class Engine {
    */
   close(): Promise<void>
   /** Which keys the group has; null: it has no state here. Allocates. */
-  place(group: number): EnginePlace | null
+  descriptor(group: number): EngineDescriptor | null
   /** What the group has lent and borrowed, as applied. Allocates. */
-  loans(group: number): Array<EngineLoan>
+  transactionLocks(group: number): Array<EngineTxnLock>
   /** Groups that splits have made since the opening, each told once. Allocates. */
-  births(): Array<EngineBirth>
+  takeSplitChildren(): Array<EngineSplitChild>
   /** Has a split that `place` may have shown made a group that `births` has not told yet? */
-  isBirthDue(): boolean
+  hasUnreportedSplitChild(): boolean
   /**
    * This node's replica of the group is gone for ever, and all with lower ids. An answer without bytes comes under `tag` when that is
    * durable.
    */
-  removeGroup(group: number, replica: number, tag: number): void
+  removeGroup(group: number, replicaId: number, tag: number): void
   /** All that were ever removed. Allocates. */
-  removedGroups(): Array<EngineRemoved>
+  tombstones(): Array<EngineTombstone>
   /** Checks the CommandBatch bytes[start..end): its number of top-level commands, or -(wire number of the error). */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number
   /**
-   * Completes the record whose payload ends at `payloadEnd` of the slab: header and checksum go into the 56 bytes
+   * Completes the record whose payload ends at `payloadEnd` of the buffer: header and checksum go into the 56 bytes
    * from `start`, zeros behind the payload. Returns the end of the record, a multiple of 8 from `start`.
    */
-  seal(slab: Uint8Array, start: number, payloadEnd: number, kind: number, group: number, index: number, term: number, time: number, firstRevision: number, count: number): number
+  seal(buffer: Uint8Array, start: number, payloadEnd: number, kind: number, group: number, index: number, term: number, time: number, firstRevision: number, count: number): number
   /**
-   * Checks the records slab[start..end) and writes eight numbers for each into `out`: index, term, time,
+   * Checks the records buffer[start..end) and writes eight numbers for each into `out`: index, term, time,
    * firstRevision, count, bytes, kind, group. Returns their number, or -1 - offset (from `start`) of the first bad one.
    */
-  inspect(slab: Uint8Array, start: number, end: number, out: Float64Array): number
+  inspect(buffer: Uint8Array, start: number, end: number, out: Float64Array): number
   /**
-   * Queues hard states (quadruples group, term, vote, commit), then the sealed records slab[start..end), as one unit.
+   * Queues hard states (quadruples group, term, vote, commit), then the sealed records buffer[start..end), as one unit.
    * Copied before this returns. Returns the ticket: durable when `poll` reports it. Nothing is written before `write`,
    * unless the log is at work anyhow.
    *
    * Throws ERAFT_OVERLOADED (records only, nothing queued), ERAFT_FAILED, ERAFT_CLOSED, ERAFT_BAD_REQUEST.
    */
-  submit(slab: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number
+  submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number
   /** Has the log's thread write what was submitted. Waits for nothing. */
   write(): void
   /** Queues a group's membership as of `index`. Returns the ticket. */
@@ -158,7 +158,7 @@ export declare class Engine {
    *
    * Throws ERAFT_BAD_REQUEST for an index that is not on this disk.
    */
-  evaluate(group: number, to: number): boolean
+  execute(group: number, to: number): boolean
   /**
    * Applies committed and durable records up to `to`, in order: evaluates and writes them. True: done, inline, which is
    * tried only if `is_urgent`. False: queued; `applied` tells.
@@ -167,54 +167,54 @@ export declare class Engine {
    */
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean
   /** Has the apply thread begin with what `apply` has queued without urgency. Waits for nothing. */
-  writeLate(): void
+  startDeferredApply(): void
   /**
    * Takes results of evaluated records, in log order: { index u64, term u64, batches u32, bytes u32, group u32, zero u32 },
    * then for each batch { length u32, zero u32, ResultBatch, padding to 8 }. Returns the bytes written, whole records
    * only; 0: none; -n: n bytes of room are needed.
    */
-  results(out: Uint8Array, outStart: number): number
+  takeResults(out: Uint8Array, outStart: number): number
   /**
-   * Answers ReadBatches over one view: slab[start..end) and `out` hold { length u32, tag u32, bytes, padding to 8 }.
+   * Answers ReadBatches over one view: buffer[start..end) and `out` hold { length u32, tag u32, bytes, padding to 8 }.
    * Returns the bytes written, for as many of the first batches as there is room for. One of length 0 is answered through
    * `answers`, over the same view. -n: the first needs n bytes of room, and nothing was done.
    */
-  read(group: number, slab: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number
-  /** One page of the ScanRequest slab[start..end); the ScanPage comes through `answers`, under `tag`. */
-  scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void
+  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number
+  /** One page of the ScanRequest buffer[start..end); the ScanPage comes through `answers`, under `tag`. */
+  scan(group: number, tag: number, buffer: Uint8Array, start: number, end: number): void
   /** One page of the group's history; the ChangePage comes through `answers`, under `tag`. */
   changes(group: number, tag: number, request: Uint8Array): void
   /** Passes about `bytes` of keys and values from `first` on. Their size and the last key come through `answers`, under `tag`. */
-  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void
+  measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void
   /** Looks for keys whose time is over. A CommandBatch that deletes some, or nothing, comes through `answers`, under `tag`. */
   expired(group: number, tag: number): void
   /** The log time before which no key of the group expires; Infinity: none ever does. */
-  dueAt(group: number): number
+  nextExpiry(group: number): number
   /** Adds what the group has applied now to the views of a cut. */
-  pinCut(cut: number, group: number): void
+  pinCrossShardSnapshot(snapshotId: number, group: number): void
   /** Releases the views of a cut. Unknown ones are fine. */
-  closeCut(cut: number): void
+  closeCrossShardSnapshot(snapshotId: number): void
   /** Releases a pinned view of scans. Unknown ones are fine. */
-  closeView(view: number): void
+  closeReadSnapshot(snapshotId: number): void
   /**
    * Takes answers of `fetch`, `read` and `scan`: { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }.
    * A status other than 0 is the wire number of an error, and the bytes are its message. Returns the bytes written,
    * whole answers only; 0: none; -n: n bytes of room are needed.
    */
-  answers(out: Uint8Array, outStart: number): number
+  takeResponses(out: Uint8Array, outStart: number): number
   /**
    * A value from memory, as of now: its bytes written to `out`; -1 absent; -2 not in memory, or answered and not yet
    * written; -3 - n: n bytes of room are needed.
    */
-  peek(group: number, key: Uint8Array, out: Uint8Array): number
+  getCached(group: number, key: Uint8Array, out: Uint8Array): number
   /** The last index evaluated. */
-  evaluated(group: number): number
+  executed(group: number): number
   /** The last index really applied. */
   applied(group: number): number
   /** The last revision applied. */
   revision(group: number): number
   /** The id of the cluster, as applied: 32 hexadecimal digits; '' while it has none. */
-  cluster(group: number): string
+  clusterId(group: number): string
   /** The last index that the store has on disk: the log may be truncated up to there. */
   flushed(group: number): number
   /** What to compare replicas by. Reads the whole group, from the disk where it is there. */
@@ -230,7 +230,7 @@ export declare class Engine {
    * Begins a snapshot of a cut, or with 0 of what is applied now, for somebody who reads along: nothing of it is written here. Its number comes under
    * `tag`: u32.
    */
-  openStream(group: number, cut: number, tag: number): void
+  openStream(group: number, crossShardId: number, tag: number): void
   /** The next bytes of stream `stream`, under `tag`; none when that was all. */
   readStream(stream: number, tag: number): void
   /** Nobody reads it any more. A stream that stays open keeps what is overwritten meanwhile on the disk. */
@@ -248,10 +248,10 @@ export declare class Engine {
    */
   receiveSnapshot(group: number, index: number, term: number, id: string, chunks: number, bytes: number, tag: number): void
   /**
-   * Chunk `chunk` of what the group receives is slab[start..end). Copied before this returns; verified before it is written. Answered as
+   * Chunk `chunk` of what the group receives is buffer[start..end). Copied before this returns; verified before it is written. Answered as
    * `receiveSnapshot`.
    */
-  receiveChunk(group: number, chunk: number, slab: Uint8Array, start: number, end: number, tag: number): void
+  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void
   /**
    * Puts a received snapshot in the place of what the group has, log and state. An answer without bytes comes under `tag` when
    * it is done and durable. `conf`: noted, with `confIndex`, instead of the snapshot's; empty: the snapshot's is.
@@ -282,7 +282,7 @@ export declare class Engine {
 }
 
 /** A group that a split has made here. */
-export interface EngineBirth {
+export interface EngineSplitChild {
   group: number
   /** The group that was split. */
   parent: number
@@ -369,21 +369,21 @@ export interface EngineGroup {
 /** Whose data folder this is. */
 export interface EngineIdentity {
   /** 32 hexadecimal digits: who may begin a cluster together has the same. */
-  founders: string
-  replica: number
+  bootstrapId: string
+  nodeId: number
   /** 16 hexadecimal digits, drawn when the folder was formatted. */
   uid: string
   /** Has never voted or acknowledged anything. */
-  blank: boolean
+  uninitialized: boolean
   /** 32 hexadecimal digits, others at each opening: the id of a cluster that begins now, under this replica. */
-  drawn: string
+  candidateClusterId: string
 }
 
 /** Keys that a group has lent or borrowed. */
-export interface EngineLoan {
+export interface EngineTxnLock {
   name: Uint8Array
   /** The group that has borrowed them. */
-  home: number
+  coordinator: number
   /** The least of them, as far as this group knows them. */
   first: Uint8Array
   /** The greatest. */
@@ -395,24 +395,24 @@ export interface EngineOptions {
   /** The data folder; created when absent. */
   dir: string
   /** 1 to 2^32 - 1; 0: whatever the folder holds, which must not be empty. */
-  replica: number
+  nodeId: number
   /** 16 hexadecimal digits, of a folder that is formatted; '': drawn from `entropy`. */
   uid: string
   /**
    * 32 hexadecimal digits: a hash of the cluster's name and members. '': whatever the folder holds, drawn from `entropy` when it is
    * formatted.
    */
-  founders: string
+  bootstrapId: string
   /** 64 hexadecimal digits of randomness, others at each opening. */
   entropy: string
   /** 'threads' or 'stepped'. */
   mode: 'threads' | 'stepped'
   /** Name of an in-memory disk of this process; '' is the real file system. */
-  memory: string
+  memoryDisk: string
   /** Refuse a folder that holds no store. */
   mustExist: boolean
   /** This replica has others, or may get some: note each opening. */
-  noteOpenings: boolean
+  trackIncarnations: boolean
   /** Open a folder with a damaged log with what is left of it, instead of refusing it: see `EngineGroup.damaged`. */
   repair: boolean
   segmentBytes: number
@@ -428,14 +428,14 @@ export interface EngineOptions {
   inlineBytesMax: number
   queueBytesMax: number
   resultsBytesMax: number
-  answersBytesMax: number
+  responsesBytesMax: number
   flushLogBytes: number
-  viewsMax: number
-  viewIdleMs: number
+  readSnapshotsMax: number
+  readSnapshotIdleMs: number
 }
 
 /** Which keys a group has. */
-export interface EnginePlace {
+export interface EngineDescriptor {
   /** The first key; empty: from the first of all. */
   start: Uint8Array
   /** Behind the last key; empty: to the last of all. */
@@ -447,10 +447,10 @@ export interface EnginePlace {
 }
 
 /** A replica that was removed from this node. */
-export interface EngineRemoved {
+export interface EngineTombstone {
   group: number
   /** Its id; those of the group with lower ones are gone as well. */
-  replica: number
+  replicaId: number
 }
 
 /** A complete snapshot in the folder. */
@@ -470,7 +470,7 @@ export interface EngineSnapshot {
   confIndex: number
   /** Empty: no membership was saved. */
   conf: Uint8Array
-  /** The keys that it has, as of `EnginePlace`. */
+  /** The keys that it has, as of `EngineDescriptor`. */
   start: Uint8Array
   end: Uint8Array
   system: boolean
@@ -496,16 +496,16 @@ export interface EngineStats {
   storeCompactionPendingBytes: number
   storeBackgroundErrors: number
   /** Flushes refused by a full disk. */
-  storeFlushRefusals: number
+  storeFlushDiskFullCount: number
   storeStalled: boolean
   /** Pinned views of scans. */
-  storeViews: number
+  storeReadSnapshots: number
   /** Absent while a burst is being applied. */
   storeSessions?: number
 }
 
 /** Lets another thread have this processor, if one waits for it. */
-export declare function giveWay(): void
+export declare function yieldCpu(): void
 
 /** Whether this process may keep a processor busy at no cost to itself: it has several, and no quota that is less than all of them. */
-export declare function hasProcessorsToSpare(): boolean
+export declare function hasSpareCpus(): boolean

@@ -81,7 +81,7 @@ async function main(task: Task): Promise<void> {
   const load = new EmbeddedLoad(store, task.workload, task.keys, task.valueBytes);
   await load.fill();
   // Wait for the flushes and compactions that the fill caused, so that they are not measured.
-  await waitUntilIdle([process.pid, ...store.pids], { windowMs: 300, patienceMs: 5_000 });
+  await waitUntilIdle([process.pid, ...store.pids], { windowMs: 300, timeoutMs: 5_000 });
   await load.run(task.inFlight, task.warmupSeconds);
   const metrics = await measure(store, load, task);
   await store.close();

@@ -22,7 +22,7 @@ interface FailoverOptions extends BaseOptions {
   readonly kills: number;
   readonly rate: number;
   readonly only?: readonly Trial[];
-  readonly alone?: boolean;
+  readonly eraftOnly?: boolean;
 }
 
 /** The results of one system in one kind of trial. */
@@ -58,7 +58,7 @@ function failoverCommand(): Command {
       5,
     )
     .option('--kills <number>', 'number of leader kills per system', integerParser(1, 9_999), 10)
-    .option('--alone', 'measure only eraft, without etcd');
+    .option('--eraft-only', 'measure only eraft, without etcd');
 }
 
 export function summarizeGaps(gaps: readonly WriteGap[]): FailoverMetrics {
@@ -106,7 +106,7 @@ export function render(rows: readonly FailoverRow[]): string {
 }
 
 async function bench(options: FailoverOptions, { workspace, logProgress, report }: BenchContext): Promise<number> {
-  const programs = options.alone === true ? undefined : await findEtcd('auto', workspace, logProgress);
+  const programs = options.eraftOnly === true ? undefined : await findEtcd('auto', workspace, logProgress);
   const { server, writer, version = 'not measured' } = programs ?? {};
   if (programs !== undefined && writer === undefined)
     logProgress('cannot build the etcd writer without Go; measuring only eraft');

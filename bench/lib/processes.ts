@@ -218,11 +218,7 @@ export class CpuMeter {
  */
 export async function waitUntilIdle(
   pids: readonly number[],
-  {
-    windowMs = 500,
-    share: maxCpuFraction = Math.max(0.1, IDLE_CPU_FRACTION * pids.length),
-    patienceMs: timeoutMs = 15_000,
-  } = {},
+  { windowMs = 500, maxCpuFraction = Math.max(0.1, IDLE_CPU_FRACTION * pids.length), timeoutMs = 15_000 } = {},
 ): Promise<void> {
   const deadline = Date.now() + timeoutMs;
   for (;;) {

@@ -40,7 +40,7 @@ function peerCases(): BenchCase[] {
   const hint = { hintIndex: 0, hintTerm: 0 };
   const reply: Message = {
     type: 'appendReply',
-    health: 'well',
+    health: 'healthy',
     ...ENVELOPE,
     session: 4,
     granted: true,

@@ -22,7 +22,7 @@ export interface AppendMetrics {
 }
 
 /** The system names that `log_append` prints; its source describes them. */
-export type AppendSystem = 'bare' | 'bare-fdatasync' | 'log' | 'log-lone';
+export type AppendSystem = 'bare' | 'bare-fdatasync' | 'log' | 'log-sequential';
 
 export interface LogRow {
   readonly suite: 'log';
@@ -87,7 +87,7 @@ export function buildLogRow(mode: LogMode, recordBytes: number, output: string):
     bare,
     ...directOnly,
     log,
-    logSequential: medianOf('log-lone'),
+    logSequential: medianOf('log-sequential'),
     ratio: throughputRatio,
   };
 }

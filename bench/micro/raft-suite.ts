@@ -56,7 +56,7 @@ function drainReady(raft: RaftNode, onReads: (count: number) => void = () => und
 function appendReplyFor(message: Append): AppendReply {
   return {
     type: 'appendReply',
-    health: 'well',
+    health: 'healthy',
     from: message.to,
     to: message.from,
     term: message.term,
@@ -132,7 +132,7 @@ function readStep(raft: RaftNode): () => number {
     for (const message of outgoing) {
       if (message.type !== 'heartbeat') continue;
       const { to: from, from: to, term, session, round } = message;
-      raft.step({ type: 'heartbeatReply', from, to, term, session, index: raft.lastIndex, round, health: 'well' });
+      raft.step({ type: 'heartbeatReply', from, to, term, session, index: raft.lastIndex, round, health: 'healthy' });
     }
     drainReady(raft, (count) => {
       confirmed += count;

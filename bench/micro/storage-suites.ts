@@ -30,7 +30,7 @@ export const encodingSuite = statelessSuite('encode', () =>
 );
 
 export const nativeCallSuite: Suite = {
-  name: 'border',
+  name: 'native-call',
   async open(dir) {
     const driver = await openWithGroup(dir);
     const { storage } = driver;

@@ -78,17 +78,17 @@ async function watch({ client, cluster }: ShardedCluster, { seconds, watchers }:
         (i) => client.put(`${i}/`, VALUE),
       ),
     ]);
-    return { count, ...cost, heardMs: performance.now() - started };
+    return { count, ...cost, deliveryMs: performance.now() - started };
   };
   await measure(); // Warm up.
   const trials = [await trial(0)]; // Must run first: the first watcher turns on the change log.
   for (let round = 0; round < WATCH_ROUNDS; round++) trials.push(await trial(1), await trial(watchers));
   return [0, 1, watchers].map((count) => {
     const matching = trials.filter((trial) => trial.count === count);
-    const [rate, micros, heardMs] = (['rate', 'micros', 'heardMs'] as const).map((name) =>
+    const [rate, micros, deliveryMs] = (['rate', 'micros', 'deliveryMs'] as const).map((name) =>
       formatNumber(median(matching.map((trial) => trial[name]))),
     );
-    return `${count} watchers on other keys: ${rate} puts/s, ${micros} µs of node CPU per put; ${heardMs} ms to deliver one change to every watcher`;
+    return `${count} watchers on other keys: ${rate} puts/s, ${micros} µs of node CPU per put; ${deliveryMs} ms to deliver one change to every watcher`;
   });
 }
 

@@ -9,7 +9,7 @@ export const NODES = [1, 2, 3] as const;
 export const KEY_BYTES = 8;
 /** Long, because the duration of a move or split depends on the amount of data. */
 export const LONG_TIMEOUT_MS = 600_000;
-const IDLE_WAIT_OPTIONS = { share: 0.1, patienceMs: 30_000 };
+const IDLE_WAIT_OPTIONS = { maxCpuFraction: 0.1, timeoutMs: 30_000 };
 
 export interface ShardedCluster {
   readonly cluster: EraftCluster;

@@ -1,7 +1,7 @@
 // Performance goals for sharding. Each metric has an acceptable value and a more ambitious target.
 import { formatNumber, renderTable } from '../lib/report.js';
 
-export const CASES = ['load', 'idle', 'death', 'move', 'split', 'restart'] as const;
+export const CASES = ['load', 'idle', 'failover', 'move', 'split', 'restart'] as const;
 export type CaseName = (typeof CASES)[number];
 
 export interface Goal {
@@ -24,7 +24,7 @@ export const GOALS = {
   loadThroughput: goal('load', 'closed loop: throughput, many shards / one', '×', 0.7, 0.95),
   idleProcessor: goal('idle', 'CPU per node, % of a core', ' %', 5, 1),
   idleMemory: goal('idle', 'memory per group', ' KB', 50, 10),
-  death: goal('death', 'time until all groups have a leader / election timeout', '×', 3, 1.5),
+  failover: goal('failover', 'time until all groups have a leader / election timeout', '×', 3, 1.5),
   moveGap: goal('move', 'longest time without a write', ' ms', 100, 20),
   moveP99: goal('move', 'p99 of other shards, during / before', '×', 2, 1.2),
   splitGap: goal('split', 'longest time without a write', ' ms', 50, 10),

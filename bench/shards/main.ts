@@ -41,7 +41,7 @@ function shardsCommand(): Command {
       1_000,
     )
     .option(
-      '--rest <number>',
+      '--settle-seconds <number>',
       'seconds to wait before the memory of idle nodes is measured',
       integerParser(0, 3_600),
       120,
@@ -57,7 +57,7 @@ function shardsCommand(): Command {
 const MEASURE: Readonly<Record<CaseName, (options: ShardsOptions, context: BenchContext) => Promise<GoalResult[]>>> = {
   load: measureLoad,
   idle: measureIdleCost,
-  death: measureFailover,
+  failover: measureFailover,
   move: measureMove,
   split: measureSplit,
   restart: measureRestart,

@@ -16,7 +16,7 @@ export interface ManyGroupsOptions {
   readonly groups: number;
   readonly seconds: number;
   /** Seconds to wait before memory is measured. V8 releases its startup memory gradually while a process is idle. */
-  readonly rest: number;
+  readonly settleSeconds: number;
   /** The size of the log on the node that is restarted. */
   readonly megabytes: number;
 }
@@ -29,13 +29,13 @@ const FAILOVER_TIMEOUT_MS = 60_000;
 const QUIESCE_TIMEOUT_MS = 120_000;
 
 export function measureIdleCost(
-  { groups, seconds, rest }: ManyGroupsOptions,
+  { groups, seconds, settleSeconds }: ManyGroupsOptions,
   context: BenchContext,
 ): Promise<GoalResult[]> {
   return withCluster(context, 'idle', async (store) => {
-    const oneGroup = await measureIdleUsage(store.cluster, seconds, rest);
+    const oneGroup = await measureIdleUsage(store.cluster, seconds, settleSeconds);
     await splitEvenly(store, groups, KEYS, context.logProgress);
-    const manyGroups = await measureIdleUsage(store.cluster, seconds, rest);
+    const manyGroups = await measureIdleUsage(store.cluster, seconds, settleSeconds);
     const memory = [manyGroups, oneGroup].map(({ rssBytes }) => `${formatNumber(rssBytes / MIB)} MiB`);
     return [
       goalResult('idleProcessor', manyGroups.cpuPercent, `${formatNumber(oneGroup.cpuPercent)} % with one group`),
@@ -55,7 +55,7 @@ async function measureIdleUsage(
   await Promise.all(NODES.map((node) => cluster.stopNode(node)));
   await Promise.all(NODES.map((node) => cluster.startNode(node)));
   await cluster.leaderId();
-  await waitUntilIdle(cluster.pids, { patienceMs: QUIESCE_TIMEOUT_MS });
+  await waitUntilIdle(cluster.pids, { timeoutMs: QUIESCE_TIMEOUT_MS });
   const cpuPercent = await maxCpuPercent(cluster.pids, seconds);
   await delay(settleSeconds * 1_000);
   return { cpuPercent, rssBytes: median(cluster.pids.map(rssBytesOf)) };
@@ -78,7 +78,7 @@ export function measureFailover({ groups }: ManyGroupsOptions, context: BenchCon
     const ms = performance.now() - started;
     return [
       goalResult(
-        'death',
+        'failover',
         ms / ELECTION_TIMEOUT_MS,
         `${formatNumber(ms)} ms; the killed node led ${ledByVictim} of ${groups} groups`,
       ),
@@ -88,7 +88,7 @@ export function measureFailover({ groups }: ManyGroupsOptions, context: BenchCon
     await splitEvenly(store, groups, KEYS, context.logProgress);
     return await killAndMeasure(store.cluster);
   };
-  return withCluster(context, 'death', run, flags);
+  return withCluster(context, 'failover', run, flags);
 }
 
 /** Returns the total number of shards that these nodes lead, according to their own metrics. */

@@ -78,7 +78,7 @@ async function fillHalves(
   await Promise.all(
     halves.map((half) => prefillKeys(fillPlan(megabytes / HALF_PREFIXES.length), [half], () => undefined)),
   );
-  await waitUntilIdle(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
+  await waitUntilIdle(cluster.pids, { windowMs: seconds * 1_000, timeoutMs: 120_000 });
 }
 
 /** Wraps `client` so that it prepends `prefix` to every key. */

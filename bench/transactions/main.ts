@@ -15,12 +15,12 @@ import {
 } from './calls.js';
 import { measureSnapshotPause, type SnapshotScanOptions } from './snapshot-scan.js';
 
-const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
+const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'snapshot'] as const;
 
 async function bench(options: CallOptions & SnapshotScanOptions, context: BenchContext): Promise<undefined> {
   const selected = options.only ?? CASES;
   const [rows, lines]: [GoalResult[], string[]] = [[], []];
-  if (selected.some((caseName) => caseName !== 'cut')) {
+  if (selected.some((caseName) => caseName !== 'snapshot')) {
     await withCluster(context, 'calls', async (store) => {
       await spreadLeaders(store);
       for (const [caseName, measure] of Object.entries({
@@ -33,8 +33,8 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
       if (selected.includes('contended')) lines.push(await measureContention(store, options));
     });
   }
-  if (selected.includes('cut'))
-    rows.push(await withCluster(context, 'cut', (store) => measureSnapshotPause(store, options, context)));
+  if (selected.includes('snapshot'))
+    rows.push(await withCluster(context, 'snapshot', (store) => measureSnapshotPause(store, options, context)));
   process.stdout.write(`\n${[renderMachine(context.report.machine), renderGoalResults(rows), ...lines].join('\n')}\n`);
   writeJson(options.json, { ...context.report, rows, lines });
 }

@@ -51,20 +51,20 @@ export async function measureSnapshotPause(
     await scan(true);
     const systems = [
       { name: 'plain', measure: () => scan(false) },
-      { name: 'cuts', measure: () => scan(true) },
+      { name: 'withSnapshot', measure: () => scan(true) },
     ];
-    const { plain, cuts } = await measureInterleaved(systems, rounds * seconds * SCANS_PER_SECOND);
+    const { plain, withSnapshot } = await measureInterleaved(systems, rounds * seconds * SCANS_PER_SECOND);
     if (firstError !== undefined) throw new BenchError(`a put failed: ${firstError}`);
-    if (plain === undefined || cuts === undefined) throw new BenchError('no measurements were taken');
-    const worst = (results: typeof cuts): number => Math.max(...results.rounds.map((round) => round.longestMs));
+    if (plain === undefined || withSnapshot === undefined) throw new BenchError('no measurements were taken');
+    const worst = (results: typeof withSnapshot): number => Math.max(...results.rounds.map((round) => round.longestMs));
     const details = [
-      `worst of ${cuts.rounds.length} snapshots, median ${formatNumber(cuts.median.longestMs)} ms`,
+      `worst of ${withSnapshot.rounds.length} snapshots, median ${formatNumber(withSnapshot.median.longestMs)} ms`,
       `without a snapshot: worst ${formatNumber(worst(plain))} ms, median ${formatNumber(plain.median.longestMs)} ms`,
-      `first page after ${formatNumber(cuts.median.scanMs)} ms`,
+      `first page after ${formatNumber(withSnapshot.median.scanMs)} ms`,
     ].join('; ');
     return {
-      ...goal('cut', `${shards} shards, ${rate} puts/s: slowest put`, ' ms', 100, 20),
-      value: worst(cuts),
+      ...goal('snapshot', `${shards} shards, ${rate} puts/s: slowest put`, ' ms', 100, 20),
+      value: worst(withSnapshot),
       details,
     };
   } finally {

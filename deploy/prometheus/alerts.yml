@@ -42,8 +42,8 @@ groups:
           remedy: >-
             `eraft status` lists the affected shards and their nodes. Start the nodes that are unreachable.
 
-      - alert: EraftNodeTakesNoPart
-        expr: eraft_role{role=~"failed|unknown"} == 1
+      - alert: EraftNodeNotParticipating
+        expr: eraft_role{role=~"failed|identityMismatch"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -63,8 +63,8 @@ groups:
             `eraft status` shows the address and the reason. Check the host name, the firewall and the certificates of
             both nodes.
 
-      - alert: EraftLeaderChangesOften
-        expr: increase(eraft_leader_changes_total[15m]) > 4 * (eraft_shards_held + 1)
+      - alert: EraftFrequentLeaderChanges
+        expr: increase(eraft_leader_changes_total[15m]) > 4 * (eraft_shard_replicas + 1)
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -92,7 +92,7 @@ groups:
             Free some space or enlarge the disk; `eraft snapshot` compacts the log. Do not delete files in the data
             directory. No restart is needed.
 
-      - alert: EraftDiskFillsUp
+      - alert: EraftDiskSpaceLow
         expr: eraft_disk_available_bytes / eraft_disk_size_bytes < 0.15
         for: 10m
         labels: { severity: warning }
@@ -183,7 +183,7 @@ groups:
             Replace the certificate files now: once the certificate expires, clients and nodes cannot connect. eraft
             reloads the files without a restart.
 
-      - alert: EraftCertificateNotTaken
+      - alert: EraftCertificateReloadFailed
         expr: eraft_tls_reload_failed == 1
         for: 5m
         labels: { severity: warning }
@@ -201,7 +201,7 @@ groups:
           remedy: >-
             Finish the upgrade. `eraft status --json` shows the version of each node.
 
-      - alert: EraftLogLinesLost
+      - alert: EraftLogLinesDropped
         expr: increase(eraft_log_lines_dropped_total[10m]) > 0
         labels: { severity: warning }
         annotations:

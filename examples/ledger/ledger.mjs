@@ -1,5 +1,5 @@
 // A ledger as a state machine. It contains no replication logic: eraft applies the same commands in the same order on
-// every replica.
+// every node.
 const decoder = new TextDecoder();
 
 export class Ledger {
@@ -13,14 +13,14 @@ export class Ledger {
     return commands.map((command) => this.#execute(parse(command)));
   }
 
-  // An invalid command returns an error result. Throwing an exception would stop every replica.
+  // An invalid command returns an error result. Throwing an exception would stop every node.
   #execute({ from, to, cents }) {
-    if (typeof to !== 'string' || !Number.isSafeInteger(cents) || cents <= 0) return { ok: false, why: 'malformed' };
+    if (typeof to !== 'string' || !Number.isSafeInteger(cents) || cents <= 0) return { ok: false, reason: 'malformed' };
     if (from === undefined) {
-      if (!Number.isSafeInteger(this.deposited + cents)) return { ok: false, why: 'too much' };
+      if (!Number.isSafeInteger(this.deposited + cents)) return { ok: false, reason: 'too much' };
       this.deposited += cents;
     } else {
-      if (this.query(from) < cents) return { ok: false, why: 'not enough money' };
+      if (this.query(from) < cents) return { ok: false, reason: 'not enough money' };
       this.balances.set(from, this.query(from) - cents);
     }
     this.balances.set(to, this.query(to) + cents);

@@ -24,7 +24,7 @@ function invariant({ balances, deposited }) {
 
 for (const seed of process.env.SEED ? [Number(process.env.SEED)] : [1, 2, 3]) {
   test(`crashes and partitions neither create nor lose money, seed ${seed}`, async () => {
-    const question = (random) => random.pick(ACCOUNTS);
-    await simulate({ seed, stateMachine: () => new Ledger(), command, question, invariant });
+    const query = (random) => random.pick(ACCOUNTS);
+    await simulate({ seed, stateMachine: () => new Ledger(), command, query, invariant });
   });
 }

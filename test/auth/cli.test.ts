@@ -46,7 +46,7 @@ test(
         const token = (
           await runAs(ROOT_TOKEN, 'user add app --write a/ --read b/ --expires 1d --watches 5')
         ).stdout.trim();
-        await server.waitForLog(/"act":"users.issue".*"outcome":"ok","user":"root"/);
+        await server.waitForLog(/"action":"users.issue".*"outcome":"ok","user":"root"/);
         await server.stop('SIGKILL');
         const files = readdirSync(dataDir, { recursive: true }).map((name) => join(dataDir, String(name)));
         const isStored = (text: string): boolean =>

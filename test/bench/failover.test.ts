@@ -10,7 +10,7 @@ test('when the leader is killed under writes, the benchmark reports how long wri
   const tempDir = mkdtempSync(join(tmpdir(), 'eraft-failover-'));
   const file = join(tempDir, 'figures.json');
   try {
-    const args = ['--alone', '--only', 'kill', '--kills', '1', '--rate', '200'];
+    const args = ['--eraft-only', '--only', 'kill', '--kills', '1', '--rate', '200'];
     assert.equal(await main([...args, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: FailoverRow[] };
     assert.deepEqual(

@@ -85,9 +85,9 @@ const line = (system: string, operations: number, p50: number): string =>
   JSON.stringify({ round: 1, system, operations, seconds: 0.5, p50Micros: p50, p99Micros: 2 * p50 });
 
 test('the WAL and the baseline write loop are compared by their medians', () => {
-  const round1 = [line('bare', 100, 10), line('log', 90, 11), line('log-lone', 50, 20)];
-  const round2 = [line('bare', 300, 30), line('log', 10, 99), line('log-lone', 50, 20)];
-  const round3 = [line('bare', 200, 20), line('log', 180, 12), line('log-lone', 50, 20)];
+  const round1 = [line('bare', 100, 10), line('log', 90, 11), line('log-sequential', 50, 20)];
+  const round2 = [line('bare', 300, 30), line('log', 10, 99), line('log-sequential', 50, 20)];
+  const round3 = [line('bare', 200, 20), line('log', 180, 12), line('log-sequential', 50, 20)];
   const row = buildLogRow('cached', 4_096, `${[...round1, ...round2, ...round3].join('\n')}\n`);
   assert.deepEqual(row, {
     suite: 'log',

@@ -12,7 +12,7 @@ test('a short run reports a finite value for every goal', async () => {
   const file = join(tempDir, 'figures.json');
   try {
     const sizeArgs = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
-    const loadArgs = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--rest', '0'];
+    const loadArgs = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--settle-seconds', '0'];
     assert.equal(await main([...sizeArgs, ...loadArgs, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[] };
     assert.deepEqual(

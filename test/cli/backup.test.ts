@@ -122,7 +122,7 @@ test('restore: reads the same environment variables as serve, and rejects a pipe
   const { stdout } = await eraft(['restore', backupFile], { env });
   assertMentions(stdout, env.ERAFT_DATA_DIR, 2);
   assertGolden('restore of one replica of several', maskNumbers(stdout));
-  assert.equal((await inspect(env.ERAFT_DATA_DIR)).replica, 2);
+  assert.equal((await inspect(env.ERAFT_DATA_DIR)).nodeId, 2);
 });
 
 test('restore: reads the configuration file of serve, requires a data directory, and rejects the join option', async () => {
@@ -193,8 +193,8 @@ test('restore: empty nodes do not form a cluster with a restored node until they
     for (const id of [2, 3]) await restored.waitForLog(id, 'ERAFT_WRONG_CLUSTER');
     for (const id of [2, 3]) {
       await restored.kill(id);
-      const { blank, backup } = await inspect(restored.dataDir(id));
-      assert.deepEqual({ blank, backup }, { blank: true, backup: undefined });
+      const { uninitialized, backup } = await inspect(restored.dataDir(id));
+      assert.deepEqual({ uninitialized, backup }, { uninitialized: true, backup: undefined });
       rmSync(restored.dataDir(id), { recursive: true });
       await restore(id);
       await restored.start(id);
@@ -210,7 +210,7 @@ test('restore: empty nodes do not form a cluster with a restored node until they
 test('snapshot: every node creates one snapshot file', async () => {
   const result = await eraft(['snapshot', '--json', ...endpoints()]);
   assert.equal(result.code, EXIT.ok, result.stderr);
-  assert.deepEqual(statesIn(result.stdout), { 1: 'made', 2: 'made', 3: 'made' });
+  assert.deepEqual(statesIn(result.stdout), { 1: 'done', 2: 'done', 3: 'done' });
   for (const id of cluster.ids) {
     const files = readdirSync(join(cluster.dataDir(id), 'snapshots'));
     assert.equal(files.filter((name) => name.endsWith('.snap')).length, 1, files.join());
@@ -218,8 +218,8 @@ test('snapshot: every node creates one snapshot file', async () => {
 });
 
 function statesIn(json: string): Record<number, string> {
-  const replicas = JSON.parse(json) as { replica: number; state: string }[];
-  return Object.fromEntries(replicas.map(({ replica, state }) => [replica, state]));
+  const compactions = JSON.parse(json) as { node: number; state: string }[];
+  return Object.fromEntries(compactions.map(({ node, state }) => [node, state]));
 }
 
 test('backup and snapshot succeed through a single follower while another node is down', async () => {
@@ -238,8 +238,8 @@ test('backup and snapshot succeed through a single follower while another node i
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
     assert.equal(snapshotResult.code, EXIT.ok, snapshotResult.stderr);
     assert.deepEqual(statesIn(snapshotResult.stdout), {
-      [leader]: 'made',
-      [follower]: 'made',
+      [leader]: 'done',
+      [follower]: 'done',
       [stopped]: 'unreachable',
     });
   } finally {

@@ -49,7 +49,7 @@ test('an audit line is buffered even when the buffer for other lines is full', (
 /** Runs `program` in a child process that has a `logger`, and returns the lines that it logged. */
 function logLinesOf(format: string, program: string): string[] {
   const prelude = `import { openLogger } from '${new URL('../../ts/cli/logging.js', import.meta.url)}';
-    const logger = openLogger('warn', '${format}', { replica: 1 }, 3);`;
+    const logger = openLogger('warn', '${format}', { node: 1 }, 3);`;
   return spawnSync(process.execPath, ['--input-type=module', '-e', prelude + program], { encoding: 'utf8' })
     .stderr.trimEnd()
     .split('\n');
@@ -62,7 +62,7 @@ test('audit lines bypass the rate limit and the log level, and the last suppress
   assert.equal(lines.length, 504);
   assert.deepEqual(
     { ...lines.at(-1), time: 0 },
-    { level: 'warn', time: 0, replica: 1, i: 499, suppressed: 496, msg: 'flood' },
+    { level: 'warn', time: 0, node: 1, i: 499, suppressed: 496, msg: 'flood' },
   );
 });
 

@@ -117,7 +117,7 @@ test(
 
       // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
       await newClient.cluster.remove(5);
-      await last.waitForLog(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
+      await last.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([last.stop(), first.stop()]);
       for (const [id, label] of [
         [3, 'removed replica'],

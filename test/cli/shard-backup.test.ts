@@ -44,7 +44,7 @@ async function startFirstNode(dir: string): Promise<[ServerProcess, Client]> {
   const [client = 0] = ports.client;
   const [peer = 0] = ports.peer;
   const peers = ports.peer.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
-  const server = await ServerProcess.start(join(dir, 'replica-1'), client, peer, '--id', '1', '--peers', peers);
+  const server = await ServerProcess.start(join(dir, 'node-1'), client, peer, '--id', '1', '--peers', peers);
   return [server, await Client.connect(`127.0.0.1:${client}`)];
 }
 
@@ -88,7 +88,7 @@ test(
       assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
       await store.close();
 
-      const recovered = await eraft(['recover', '--data-dir', join(dir, 'replica-1'), '--yes']);
+      const recovered = await eraft(['recover', '--data-dir', join(dir, 'node-1'), '--yes']);
       assert.equal(recovered.code, EXIT.ok, recovered.stderr);
       assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
       const [server, client] = await startFirstNode(dir);
@@ -114,7 +114,7 @@ test(
           const missingShards = shards.filter(({ nodes }) => !nodes.includes(1));
           const { nodes } = await client.status();
           // Node 1 learns of the removal of its replica slightly later.
-          const replicaCount = nodes.find(({ id }) => id === 1)?.shardsHeld;
+          const replicaCount = nodes.find(({ id }) => id === 1)?.shardReplicas;
           const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
           const isSettled = areSettled && replicaCount === 4 - missingShards.length;
           if (isSettled && missingShards.length === 1)
@@ -124,7 +124,7 @@ test(
         }
         await client.close();
       });
-      const directory = join(dir, 'replica-1');
+      const directory = join(dir, 'node-1');
       const refused = await eraft(['recover', '--data-dir', directory, '--yes']);
       assert.equal(refused.code, EXIT.usage, refused.stdout);
       assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));

@@ -41,7 +41,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
         ],
       },
       {
-        ...{ id: 2, address: 'h2:2', reachable: true, role: 'unknown', version: '1.2.9', featureLevelMax: 1 },
+        ...{ id: 2, address: 'h2:2', reachable: true, role: 'identityMismatch', version: '1.2.9', featureLevelMax: 1 },
         ...{ problem: 'its folder was emptied', diskFull: true },
       },
       { id: 3, address: '', reachable: false, role: 'unreachable' },
@@ -52,7 +52,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
 
 test('the node that still has the data is shown, even if most other nodes were wiped', () => {
   const unreachable = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
-  const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
+  const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'identityMismatch' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
   const uninitializedView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
   const survivorView: ClusterStatus = {
@@ -81,7 +81,7 @@ test('status shows an uninitialized node while the cluster has not formed', { ti
       const { code, stdout } = await eraft(['status', '--endpoints', server.address]);
       assert.equal(code, 0);
       assertGolden('heading of a cluster that has not formed', firstLine(stdout));
-      assert.match(stdout, /1 +127\.0\.0\.1:\d+ +blank/);
+      assert.match(stdout, /1 +127\.0\.0\.1:\d+ +uninitialized/);
     } finally {
       await server.close();
       await replica.close();

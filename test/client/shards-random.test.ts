@@ -70,7 +70,7 @@ class RandomRun {
     const faultRate = this.random() < 0.3 ? 0 : this.random() * 0.4;
     transport.actionFor = (frame) => {
       if (this.random() >= faultRate) return 'respond';
-      const isCrossShard = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide';
+      const isCrossShard = frame[0] === FRAME.write && decodeBatchKind(frameBody(frame)) === 'crossShard';
       if (isCrossShard && this.random() < 0.5)
         return new EraftError('ERAFT_UNAVAILABLE', 'injected error: cannot lock keys', {
           shard: cluster.groupOf(this.pick(KEYS)),
@@ -200,7 +200,7 @@ function checkWrites(issued: readonly IssuedWrite[], applied: readonly AppliedCo
       else {
         assert.equal(call.state, 'rejected', `write ${id} never settled`);
         assert.ok(EraftError.is(call.error), String(call.error));
-        assert.notEqual(call.error.code, 'ERAFT_NOT_HERE');
+        assert.notEqual(call.error.code, 'ERAFT_WRONG_SHARD');
         if (call.error.outcome === 'not-applied')
           assert.ok(!changes.includes(id), `write ${id} to ${key}: ${call.error.message}`);
       }

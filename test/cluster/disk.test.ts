@@ -73,7 +73,7 @@ test('a node whose data directory was wiped does not count towards a quorum unde
     await cluster.kill(wiped);
     rmSync(cluster.dataDir(wiped), { recursive: true });
     await cluster.start(wiped);
-    await cluster.waitForLog(wiped, 'ERAFT_REPLICA_UNKNOWN');
+    await cluster.waitForLog(wiped, 'ERAFT_IDENTITY_MISMATCH');
     // If the wiped node's vote or acknowledgement counted, it would form a quorum with the leader.
     await cluster.kill(other);
     await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), (error) => EraftError.is(error));

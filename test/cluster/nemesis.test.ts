@@ -20,7 +20,7 @@ test(`when a random node is killed or paused ${ROUNDS} times, the history is lin
     await cluster.leader();
     const prng = new Prng(SEED, 'nemesis');
     const history = new HistoryRecorder((line) => void historyLines.push(line));
-    const workload = new Workload({ keys: 3, reads: 0.4, valueBytes: 32 }, new Prng(SEED, 'workload'));
+    const workload = new Workload({ keys: 3, readFraction: 0.4, valueBytes: 32 }, new Prng(SEED, 'workload'));
     const clients = await Promise.all([cluster.client(), cluster.client(), cluster.client()]);
     const callers = new RecordedCallers(clients, workload, history);
     for (let round = 0; round < ROUNDS; round++) {

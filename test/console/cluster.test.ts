@@ -105,16 +105,16 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       url,
       async (page) => {
         await cluster.kill(3);
-        const unreachable = await waitForFinding('node-away');
+        const unreachable = await waitForFinding('node-unreachable');
         assertMentions(unreachable.summary, 3);
         await waitForText(page, unreachable.summary);
         await cluster.kill(2);
-        const noQuorum = await waitForFinding('no-majority');
+        const noQuorum = await waitForFinding('no-quorum');
         assertMentions(noQuorum.summary, 2, 3);
         await page.getByRole('heading', { name: noQuorum.summary }).waitFor();
         const { stdout } = await eraft(['doctor', '--json', '-e', cluster.endpoints.join(',')]);
         const [first, second] = (JSON.parse(stdout) as Diagnosis).findings;
-        assert.deepEqual([first?.code, second?.code], ['no-majority', 'shards-down']);
+        assert.deepEqual([first?.code, second?.code], ['no-quorum', 'shards-down']);
         await waitForText(page.locator('.health .notice'), `${first?.remedy.replaceAll('`', '')}`);
         await waitForText(page, `${second?.summary}. ${second?.explanation}`);
         await assertAccessible(page);

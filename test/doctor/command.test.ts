@@ -42,7 +42,7 @@ test(
           if (found !== undefined) return { ...found, all: findings };
         }
       };
-      const noResponse = await waitForFinding('no-answer', 'summary');
+      const noResponse = await waitForFinding('no-response', 'summary');
       assert.equal(noResponse.severity, 'critical');
       assertMentions(noResponse.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
@@ -51,8 +51,8 @@ test(
       assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
-      const clock = await waitForFinding('clock-off', 'summary', 1, 10);
-      assertGolden('clock-off', clock.summary);
+      const clock = await waitForFinding('clock-skew', 'summary', 1, 10);
+      assertGolden('clock-skew', clock.summary);
       assert.ok(clock.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
       await cluster.waitForMembership();
       await client.cluster.lead(2);
@@ -65,11 +65,11 @@ test(
       cluster.isolate(1);
       const isolated = await waitForFinding('link-broken', 'summary', 1, 2, 3);
       assertGolden('link-broken', isolated.summary);
-      assert.ok(isolated.all.every(({ code }) => code !== 'no-majority'));
+      assert.ok(isolated.all.every(({ code }) => code !== 'no-quorum'));
       await Promise.all([cluster.kill(2), cluster.kill(3)]);
-      const noQuorum = await waitForFinding('no-majority', 'remedy', 2, 3);
+      const noQuorum = await waitForFinding('no-quorum', 'remedy', 2, 3);
       assert.equal(noQuorum.severity, 'critical');
-      assertGolden('remedy of no-majority', noQuorum.remedy);
+      assertGolden('remedy of no-quorum', noQuorum.remedy);
     }),
 );
 

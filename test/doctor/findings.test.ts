@@ -62,30 +62,36 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
       ...vitals({ receiving: true }),
     }),
   ],
-  ['critical no-answer', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
-  ['critical not-formed node-away', diagnose({ ...cluster(UNREACHABLE, { role: 'blank' }), clusterId: '' })],
-  ['critical no-majority node-away node-troubled', diagnoseWith(UNREACHABLE, { role: 'failed' })],
-  ['warning node-away node-away few-voters', diagnose({ ...cluster(UNREACHABLE, UNREACHABLE), learners: [1, 2] })],
-  ['critical no-leader node-away', diagnoseShard({}, UNREACHABLE)],
-  ['critical shards-down node-away', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
+  ['critical no-response', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
+  [
+    'critical not-formed node-unreachable',
+    diagnose({ ...cluster(UNREACHABLE, { role: 'uninitialized' }), clusterId: '' }),
+  ],
+  ['critical no-quorum node-unreachable node-unhealthy', diagnoseWith(UNREACHABLE, { role: 'failed' })],
+  [
+    'warning node-unreachable node-unreachable few-voters',
+    diagnose({ ...cluster(UNREACHABLE, UNREACHABLE), learners: [1, 2] }),
+  ],
+  ['critical no-leader node-unreachable', diagnoseShard({}, UNREACHABLE)],
+  ['critical shards-down node-unreachable', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
   ['ok shards-moving', diagnoseShard({ nodes: [1], learners: [2] })],
   ['warning elections', diagnoseWith(MANY_ELECTIONS, MANY_ELECTIONS, MANY_ELECTIONS)],
-  ['warning node-refused', diagnoseWith(UNREACHABLE, peer({ refused: 'no' }))],
+  ['warning node-rejected', diagnoseWith(UNREACHABLE, peer({ refused: 'no' }))],
   ['warning node-behind', diagnoseWith(vitals({ lags: [{ shard: 1, node: 2, entries: 5_000, snapshot: false }] }))],
   ['warning disk-full', diagnoseWith(DISK_FULL)],
-  ['critical disk-full node-away', diagnoseWith(DISK_FULL, UNREACHABLE)],
+  ['critical disk-full node-unreachable', diagnoseWith(DISK_FULL, UNREACHABLE)],
   ['critical disk-stalled', diagnoseWith(vitals({ syncPendingMs: 3_000 }))],
   ['warning disk-slow disk-low', diagnoseWith(vitals({ syncMs: 40, disk: { freeBytes: 1e8, bytes: 1e11 } }))],
-  ['warning clock-off', diagnoseWith({}, { clockAheadMs: 9_000 }, { clockAheadMs: 9_001 })],
+  ['warning clock-skew', diagnoseWith({}, { clockAheadMs: 9_000 }, { clockAheadMs: 9_001 })],
   [
-    'warning files-used-up file-limit-low',
+    'warning file-limit-near file-limit-low',
     diagnoseWith(vitals({ files: { open: 75e3, max: 1e5 } }), vitals({ files: { open: 9, max: 1024 } })),
   ],
   ['critical auth-partial', diagnoseWith({ auth: true })],
   ['ok', diagnoseWith({ auth: true }, { auth: true }, { address: '' })],
   ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
   ['critical tls-failed', diagnose(cluster(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
-  ['warning node-troubled', diagnoseWith({ role: 'unknown' }, peer({ refused: 'no' }))],
+  ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
   [
@@ -94,7 +100,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['warning address-wrong', diagnoseWith({ address: '127.0.0.2:1' })],
   [
-    'warning address-wrong endpoint-silent',
+    'warning address-wrong endpoint-unreachable',
     diagnose(
       cluster(),
       ['127.0.0.1:1', 'x:1'].map((address) => ({ address, failure: 'no' })),
@@ -102,7 +108,10 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['critical other-cluster', diagnose(cluster(), [{ address: 'x:1', status: { ...cluster(), clusterId: 'd' } }])],
   ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
-  ['warning certificate-expiry certificate-not-taken tls-partial', diagnoseWith(tls(10), tls(300, { problem: 'no' }))],
+  [
+    'warning certificate-expiry certificate-reload-failed tls-partial',
+    diagnoseWith(tls(10), tls(300, { problem: 'no' })),
+  ],
 ];
 
 for (const [expected, { state, findings }] of CASES) {

@@ -41,7 +41,7 @@ storeTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and joi
   await assert.rejects(open({ listen, shared: true }), UNAUTHENTICATED);
   for (const joinAddress of [address, listen])
     await assert.rejects(open({ dir: join(dir, 'joiner'), listen: '127.0.0.1:1', join: joinAddress }), UNAUTHENTICATED);
-  assert.deepEqual([...protocols].sort(), ['http', 'peer', 'shared', 'websocket']);
+  assert.deepEqual([...protocols].sort(), ['http', 'ipc', 'peer', 'websocket']);
 });
 
 storeTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {

@@ -33,12 +33,12 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       }
       await kv.put('a', '1');
       await kv.getEntry('a');
-      const { readKeys, readRounds } = await store.metrics();
+      const { readKeys, readIndexRounds } = await store.metrics();
       (await store.get('a'))?.fill(0);
       assert.ok(await resolvesImmediately(kv.get('a')));
       assert.equal(await kv.get('a'), '1');
       const after = await store.metrics();
-      assert.deepEqual([after.readKeys - readKeys, after.readRounds], [3, readRounds]);
+      assert.deepEqual([after.readKeys - readKeys, after.readIndexRounds], [3, readIndexRounds]);
       await kv.deleteRange({ prefix: 'a' });
       assert.equal(await kv.get('a'), undefined);
     }));

@@ -41,7 +41,7 @@ storeTest(
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
     withTempDir(async (dir) => {
-      await using store = await Store.open({ dir, storage: { viewsMax: 2 } });
+      await using store = await Store.open({ dir, storage: { readSnapshotsMax: 2 } });
       for (const key of splits) await store.cluster.split(key);
       await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
       for (let i = 0; i < 6; i++) {

@@ -33,7 +33,7 @@ test('a standalone store can be split, and reports the key range of each shard',
         ['m', null],
       ],
     );
-    assert.deepEqual([shardCount, nodes[0]?.shardsHeld], [2, 2]);
+    assert.deepEqual([shardCount, nodes[0]?.shardReplicas], [2, 2]);
   }),
 );
 

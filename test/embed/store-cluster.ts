@@ -17,7 +17,7 @@ export class StoreCluster {
   }
 
   dataDir(id: number): string {
-    return join(this.#dir, `replica-${id}`);
+    return join(this.#dir, `node-${id}`);
   }
 
   async open(...ids: number[]): Promise<void> {

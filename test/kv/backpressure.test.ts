@@ -192,20 +192,20 @@ test('reads that wait for a quorum share a bounded number of ReadIndex rounds', 
   const leader = sim.waitForLeader();
   sim.run(1_000);
   const client = new Client(sim, leader);
-  const before = sim.kvNode(leader).metrics().readRounds;
+  const before = sim.kvNode(leader).metrics().readIndexRounds;
   sim.hub.partition(...sim.ids.map((id) => [id]));
   for (let n = 0; n < 300; n += 1) {
     client.send(readFrame(['a'], { deadlineMs: 60_000 }));
     sim.run(1);
   }
-  const rounds = sim.kvNode(leader).metrics().readRounds - before;
+  const rounds = sim.kvNode(leader).metrics().readIndexRounds - before;
   assert.ok(rounds <= 64, `${rounds} rounds`);
   sim.hub.heal();
   assert.equal((await client.waitForResponses()).length, 300);
 });
 
 test('a leader that steps down releases the read snapshots of forwarded scans', async () => {
-  await using sim = await Simulation.start({ seed: 307, options: { storage: { viewsMax: 4 } } });
+  await using sim = await Simulation.start({ seed: 307, options: { storage: { readSnapshotsMax: 4 } } });
   const leader = sim.waitForLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
   const puts = ['a', 'b', 'c'].map((key) => ({ key, value: key }));
@@ -223,7 +223,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   await followerClient.waitForResponses();
   followerClient.alive = false;
   sim.run(1_000);
-  assert.equal(sim.kvNode(leader).metrics().storage?.storeViews, 0);
+  assert.equal(sim.kvNode(leader).metrics().storage?.storeReadSnapshots, 0);
   const localClient = new Client(sim, leader);
   localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
   localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
@@ -232,7 +232,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
 
 for (const role of ['leader', 'follower'] as const) {
   test(`read snapshots opened through a ${role} are limited per client, and released when the client disconnects`, async () => {
-    await using sim = await Simulation.start({ seed: 303, options: { storage: { viewsMax: 4 } } });
+    await using sim = await Simulation.start({ seed: 303, options: { storage: { readSnapshotsMax: 4 } } });
     const leader = sim.waitForLeader();
     const nodeId = role === 'leader' ? leader : (sim.ids.find((id) => id !== leader) ?? 0);
     const puts = ['a', 'b', 'c'].map((key) => ({ key, value: key }));
@@ -256,7 +256,7 @@ for (const role of ['leader', 'follower'] as const) {
     const newClient = new Client(sim, nodeId);
     newClient.send(openScan);
     assert.deepEqual(await newClient.waitForResponses(), ['page']);
-    assert.equal(sim.kvNode(leader).metrics().storage?.storeViews, 2);
+    assert.equal(sim.kvNode(leader).metrics().storage?.storeReadSnapshots, 2);
   });
 }
 

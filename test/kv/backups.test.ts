@@ -108,10 +108,10 @@ test('a compaction request makes a snapshot on each live node and reports a cras
   await sim.crash(crashedFollower);
   let compactions: readonly Compaction[];
   do compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest(9))));
-  while (compactions.some(({ state }) => state === 'making'));
+  while (compactions.some(({ state }) => state === 'running'));
   assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {
-    [leader]: 'made',
-    [liveFollower]: 'made',
+    [leader]: 'done',
+    [liveFollower]: 'done',
     [crashedFollower]: 'unreachable',
   });
   assert.deepEqual(decodeCompactReply(frameBody(await sendRequest(sim, leader, encodeCompactRequest(9)))), compactions);

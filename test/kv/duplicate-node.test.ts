@@ -10,8 +10,8 @@ import { Simulation } from '../support/simulated/simulation.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const DUPLICATE_NODE_ERROR: PeerError = {
-  source: 'them',
-  code: 'ERAFT_REPLICA_TWICE',
+  source: 'peer',
+  code: 'ERAFT_DUPLICATE_NODE',
   subjectNode: 0,
   reason: 'two processes run as replica 2',
   isAuthenticated: true,

@@ -38,7 +38,7 @@ test('a message with the maximum term is rejected, and later elections still suc
   const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
   const logPosition = { index: 1, logTerm: 1 };
   const messages: Message[] = [
-    { type: 'heartbeatReply', ...header, session: 1, index: 0, round: 0, health: 'well' },
+    { type: 'heartbeatReply', ...header, session: 1, index: 0, round: 0, health: 'healthy' },
     { type: 'heartbeat', ...header, ...leaderFields },
     { type: 'append', ...header, ...leaderFields, ...logPosition, entries: [], last: 1 },
     { type: 'vote', ...header, ...logPosition, isTransfer: true },
@@ -60,7 +60,7 @@ test('a message that contradicts the state of the leader is rejected, and the le
   const term = sim.node(leader).raft?.term ?? 0;
   for (const from of sim.ids.filter((id) => id !== leader)) {
     const header = { from, to: leader, term };
-    const reply = { ...header, index: 0, round: 0, health: 'well' } as const;
+    const reply = { ...header, index: 0, round: 0, health: 'healthy' } as const;
     assertGolden(
       'heartbeat to the leader of its term',
       maskNumbers(deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0, round: 0 })),
@@ -89,7 +89,7 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const reportPeerError = (peerError: PeerError | null): void => {
     for (const id of [leader, third]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
-  reportPeerError(refusedByPeer({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 0, reason }, false));
+  reportPeerError(refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, false));
   assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
   await sim.crash(third);
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');

@@ -13,7 +13,7 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   assert.equal(shards.length, 2);
   const quiescedNodeCount = (): number => sim.ids.filter((id) => sim.node(id).multiRaft?.quiescentCount === 2).length;
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce on all nodes');
-  const terms = (): unknown => sim.ids.map((id) => sim.node(id).multiRaft?.groups.map(({ raft }) => raft.term));
+  const terms = (): unknown => sim.ids.map((id) => sim.node(id).multiRaft?.replicas.map(({ raft }) => raft.term));
   const termsBefore = JSON.stringify(terms());
   sim.run(150_000);
   assert.deepEqual(
@@ -24,8 +24,9 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   assert.equal(errorCodeOrKind(client.call(metaLeader, withGroup(3, putFrame([{ key: 'x', value: '1' }])))), 'written');
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce again');
   const shardLeader =
-    sim.ids.find((id) => sim.node(id).multiRaft?.groups.find((replica) => replica.id === 3)?.raft.role === 'leader') ??
-    0;
+    sim.ids.find(
+      (id) => sim.node(id).multiRaft?.replicas.find((replica) => replica.id === 3)?.raft.role === 'leader',
+    ) ?? 0;
   await sim.crash(shardLeader);
   const [other = 0] = sim.ids.filter((id) => id !== shardLeader);
   const response = client.call(other, withGroup(3, readFrame(['x'])));
@@ -95,11 +96,11 @@ test('a full disk is logged once per node, not once per shard', async () => {
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('m') });
   const logLineCount = (health: string): number =>
     sim.node(metaLeader).log.filter((line) => line.includes(`"health":"${health}"`)).length;
-  const replicas = sim.node(metaLeader).multiRaft?.groups ?? [];
+  const replicas = sim.node(metaLeader).multiRaft?.replicas ?? [];
   const freeDisk = fillDisk(sim, metaLeader);
   for (const replica of replicas) replica.schedule();
   await runForAsync(sim, 1_000);
   freeDisk();
   await runForAsync(sim, 1_000);
-  assert.deepEqual([replicas.length, logLineCount('full'), logLineCount('well')], [3, 1, 1]);
+  assert.deepEqual([replicas.length, logLineCount('full'), logLineCount('healthy')], [3, 1, 1]);
 });

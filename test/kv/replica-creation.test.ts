@@ -45,7 +45,7 @@ async function copyDataDir(sim: Simulation, id: number): Promise<void> {
 async function makeLeader(sim: Simulation, node: number): Promise<void> {
   const isLeader = (): boolean => replicaOn(sim, node, SHARD)?.raft.role === 'leader';
   for (let i = 0; i < 20 && !isLeader(); i++) {
-    sim.node(sim.waitForLeader()).multiRaft?.sendPlacementCommand({ type: 'lead', group: SHARD, node });
+    sim.node(sim.waitForLeader()).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: SHARD, node });
     await runForAsync(sim, 100);
   }
   assert.ok(isLeader(), `node ${node} does not lead the shard`);

@@ -39,7 +39,7 @@ async function startShardedCluster(
     const backupNode = sim.ids.find((id) => id !== leader && !remoteShard?.nodes.includes(id));
     if (isSettled && remoteShard !== undefined && backupNode !== undefined) {
       const replicaCount = shards.filter(({ nodes }) => nodes.includes(backupNode)).length;
-      if (sim.kvNode(backupNode).service.status().shardsHeld === replicaCount)
+      if (sim.kvNode(backupNode).service.status().shardReplicas === replicaCount)
         return { sim, leader, backupNode, remoteShard };
     }
     const end = sim.time.now() + 100;
@@ -81,7 +81,7 @@ test('a backup from a node that missed a split has the current values of the key
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
   sim.run(1_000);
   const [staleNode = 0] = sim.ids.filter((id) => id !== leader);
-  const replicaCount = (): number | undefined => sim.kvNode(staleNode).service.status().shardsHeld;
+  const replicaCount = (): number | undefined => sim.kvNode(staleNode).service.status().shardReplicas;
   for (const other of sim.ids) if (other !== staleNode) sim.hub.partitionOneWay(other, staleNode);
   const countBeforeSplit = replicaCount();
   const { shards } = await requestPlacement(sim, leader, { type: 'split', key: base64('t') });

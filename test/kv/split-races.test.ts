@@ -97,7 +97,7 @@ test('a node that is 30 chained splits behind catches up without waiting for hea
   const resumeApply = pauseApply(sim, late, 2);
   const keys = Array.from({ length: 30 }, (_, i) => `h${100 + i}`);
   for (const key of keys) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
-  const replicaCount = (id: number): number => sim.node(id).multiRaft?.groups.length ?? 0;
+  const replicaCount = (id: number): number => sim.node(id).multiRaft?.replicas.length ?? 0;
   assert.ok(replicaCount(late) < replicaCount(leader) - keys.length / 2);
   resumeApply();
   await runUntilAsync(
@@ -194,7 +194,7 @@ test('a removed leader that loses power before it deletes its replica tombstones
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, movedLeader] });
   const id = replicaOn(sim, movedLeader, 2)?.raft.id ?? 0;
   assert.ok(id > 2 ** 32);
-  sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'lead', group: 2, node: movedLeader });
+  sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: movedLeader });
   await runUntilAsync(sim, () => replicaOn(sim, movedLeader, 2)?.raft.role === 'leader', 'the leadership transfer');
   const storage = sim.node(movedLeader).storage;
   assert.ok(storage !== null);
@@ -208,7 +208,7 @@ test('a removed leader that loses power before it deletes its replica tombstones
     sim
       .node(movedLeader)
       .storage?.tombstones()
-      .find(({ group }) => group === 2)?.replica ?? 0;
+      .find(({ group }) => group === 2)?.replicaId ?? 0;
   await runUntilAsync(sim, () => removed() >= id, `a tombstone for replica ${id} and all earlier ones`);
 });
 
@@ -311,7 +311,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const [leader, other, formerMember] = await createTwoShards(sim);
   const group = replicaOn(sim, formerMember, 2);
   assert.ok(group !== undefined);
-  const confIndex = Buffer.from(encodeGroupConf({ ...group.conf, parent: 0 })).toString('base64');
+  const conf = Buffer.from(encodeGroupConf({ ...group.conf, parent: 0 })).toString('base64');
   const { id: replica } = group.raft;
   const { confIndex: index } = group;
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
@@ -323,7 +323,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   await runForAsync(sim, 100);
   for (const isVoter of [true, false]) {
     const [frame] = encodeControlMessages([
-      { type: 'summons', group: 2, replica, isVoter, index, confIndex, start: '' },
+      { type: 'createReplica', group: 2, replica, isVoter, index, conf, start: '' },
     ]);
     assert.ok(frame !== undefined);
     const late = frame.subarray(PEER_PREFIX_BYTES);

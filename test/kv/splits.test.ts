@@ -39,7 +39,7 @@ test('after a split, both shards are served, and each rejects the keys of the ot
       [left, right].map((response) => (response.kind === 'values' ? response.values : response)),
       [['1'], ['2']],
     );
-    assert.equal(errorCodeOrKind(client.call(id, withGroup(2, readFrame(['x'])))), 'ERAFT_NOT_HERE');
+    assert.equal(errorCodeOrKind(client.call(id, withGroup(2, readFrame(['x'])))), 'ERAFT_WRONG_SHARD');
     const misrouted = client.call(id, withGroup(3, putFrame([{ key: 'a', value: '3' }])));
     assert.deepEqual([misrouted.kind, misrouted.kind === 'written' && misrouted.status], ['written', 5]);
     assert.equal(errorCodeOrKind(client.call(id, withGroup(3, putFrame([{ key: 'y', value: `${id}` }])))), 'written');
@@ -69,7 +69,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     'the response to the read that started before the split',
     200,
   );
-  assert.equal(errorCodeOrKind(client.responses.get(earlyRead) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
+  assert.equal(errorCodeOrKind(client.responses.get(earlyRead) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
   const pageOptions = { linearizable: false, minRevision: 1_000, snapshot: SNAPSHOT.none, limit: 9, pageBytes: 1_000 };
   const range = { first: Buffer.from('n'), end: Buffer.from('p'), reverse: false, keysOnly: false };
   const requestIds = [
@@ -84,7 +84,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
     200,
   );
   for (const id of requestIds)
-    assert.equal(errorCodeOrKind(client.responses.get(id) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
+    assert.equal(errorCodeOrKind(client.responses.get(id) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
 });
 
 test('a client with a route from before the first split gets a wrong-shard error even if the meta group has no leader', async () => {
@@ -100,7 +100,11 @@ test('a client with a route from before the first split gets a wrong-shard error
     'a follower to learn of the split',
   );
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
-  await runUntilAsync(sim, () => sim.node(id).multiRaft?.group.raft.leader === 0, 'the meta group to lose its leader');
+  await runUntilAsync(
+    sim,
+    () => sim.node(id).multiRaft?.metaGroup.raft.leader === 0,
+    'the meta group to lose its leader',
+  );
   const session = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
   stampRequest(session, FRAME.write, 1, 5_000);
   const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
@@ -114,5 +118,5 @@ test('a client with a route from before the first split gets a wrong-shard error
     50,
   );
   for (const requestIds of first)
-    assert.equal(errorCodeOrKind(client.responses.get(requestIds) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
+    assert.equal(errorCodeOrKind(client.responses.get(requestIds) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
 });

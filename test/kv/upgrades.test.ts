@@ -85,7 +85,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
     const peerError = sim.node(1).multiRaft?.peers.get(id)?.error;
-    assert.equal(peerError?.source, 'them');
+    assert.equal(peerError?.source, 'peer');
     assert.match(`${peerError.code} ${peerError.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT_BUILD);
@@ -156,7 +156,7 @@ for (let seed = 621; seed < 627; seed++) {
         for (const id of sim.ids) {
           const { multiRaft, build } = sim.node(id);
           if (multiRaft !== null)
-            assert.ok(multiRaft.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
+            assert.ok(multiRaft.metaGroup.level.number <= highestLevel(build.levels).number, `node ${id}`);
         }
       }
     };

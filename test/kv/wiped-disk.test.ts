@@ -21,15 +21,15 @@ test('a node restarted with a wiped disk neither votes nor acknowledges, and it 
   await sim.start(wiped);
   sim.run(3_000);
   const status = sim.kvNode(wiped).service.status();
-  assert.equal(status.role, 'unknown', sim.describe());
+  assert.equal(status.role, 'identityMismatch', sim.describe());
   assertGolden('status of an emptied replica', maskNumbers(status.problem ?? ''));
   assert.deepEqual([status.term, status.lastIndex], [0, 0]);
   const peerStatus = sim
     .kvNode(leader)
     .service.status()
     .peers.find((peer) => peer.id === wiped);
-  assert.match(peerStatus?.refused ?? '', /^ERAFT_REPLICA_UNKNOWN/);
-  assert.ok(sim.node(leader).log.some((line) => line.includes('ERAFT_REPLICA_UNKNOWN')));
+  assert.match(peerStatus?.refused ?? '', /^ERAFT_IDENTITY_MISMATCH/);
+  assert.ok(sim.node(leader).log.some((line) => line.includes('ERAFT_IDENTITY_MISMATCH')));
 
   // The acknowledged write may have been only on the leader and the wiped disk, so no election may succeed while the
   // leader is down.
@@ -48,7 +48,7 @@ test('a three-node cluster bootstraps only after all three nodes have started, a
   await sim.start(2);
   sim.run(10_000);
   assert.equal(sim.leader(), 0);
-  assert.equal(sim.kvNode(1).service.status().role, 'blank');
+  assert.equal(sim.kvNode(1).service.status().role, 'uninitialized');
   await sim.start(3);
   const leader = sim.waitForLeader();
   await sim.crash(sim.ids.find((id) => id !== leader) ?? 0);
@@ -72,7 +72,7 @@ test('a node that started late and is then wiped gets an identity mismatch, even
   sim.wipe(5);
   await sim.start(5);
   sim.run(3_000);
-  assert.equal(sim.kvNode(5).service.status().role, 'unknown', sim.describe());
+  assert.equal(sim.kvNode(5).service.status().role, 'identityMismatch', sim.describe());
 });
 
 test('a node stays uninitialized until enough peers record its directory id, even if the leader can reach it', async () => {
@@ -89,7 +89,7 @@ test('a node stays uninitialized until enough peers record its directory id, eve
   assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   sim.run(3_000);
   const { role, term, lastIndex } = sim.kvNode(5).service.status();
-  assert.deepEqual({ role, term, lastIndex }, { role: 'blank', term: 0, lastIndex: 0 });
+  assert.deepEqual({ role, term, lastIndex }, { role: 'uninitialized', term: 0, lastIndex: 0 });
   sim.hub.heal();
   sim.runUntil(() => sim.kvNode(5).service.status().role === 'follower', 'node 5 to be admitted');
   sim.runUntil(() => sim.kvNode(5).service.status().lastIndex > 0, 'node 5 to receive entries');

@@ -70,7 +70,7 @@ tests:
         eval_time: 3m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftNodeTakesNoPart: fires for a failed node, but not for a follower"
+  - name: "EraftNodeNotParticipating: fires for a failed node, but not for a follower"
     interval: 1m
     input_series:
       - { series: 'eraft_role{job="eraft", instance="bad", role="failed"}', values: "0 1x60" }
@@ -78,10 +78,10 @@ tests:
       - { series: 'eraft_role{job="eraft", instance="bad", role="follower"}', values: "1 0x60" }
       - { series: 'eraft_role{job="eraft", instance="good", role="follower"}', values: "1x60" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftNodeTakesNoPart", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftNodeNotParticipating", alertstate="firing"})
         eval_time: 1m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftNodeTakesNoPart", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftNodeNotParticipating", alertstate="firing"})
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
@@ -98,18 +98,18 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftLeaderChangesOften: fires for constant changes, but not for a rolling restart with 100 shards"
+  - name: "EraftFrequentLeaderChanges: fires for constant changes, but not for a rolling restart with 100 shards"
     interval: 1m
     input_series:
       - { series: 'eraft_leader_changes_total{job="eraft", instance="bad"}', values: "0+1x60" }
       - { series: 'eraft_leader_changes_total{job="eraft", instance="good"}', values: "0x9 100 200 300x50" }
-      - { series: 'eraft_shards_held{job="eraft", instance="bad"}', values: "1x60" }
-      - { series: 'eraft_shards_held{job="eraft", instance="good"}', values: "100x60" }
+      - { series: 'eraft_shard_replicas{job="eraft", instance="bad"}', values: "1x60" }
+      - { series: 'eraft_shard_replicas{job="eraft", instance="good"}', values: "100x60" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftLeaderChangesOften", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftFrequentLeaderChanges", alertstate="firing"})
         eval_time: 8m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftLeaderChangesOften", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftFrequentLeaderChanges", alertstate="firing"})
         eval_time: 20m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
@@ -139,7 +139,7 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftDiskFillsUp: fires for lasting low space, but not during a compaction"
+  - name: "EraftDiskSpaceLow: fires for lasting low space, but not during a compaction"
     interval: 1m
     input_series:
       - { series: 'eraft_disk_available_bytes{job="eraft", instance="bad"}', values: "14x20" }
@@ -147,10 +147,10 @@ tests:
       - { series: 'eraft_disk_size_bytes{job="eraft", instance="bad"}', values: "100x20" }
       - { series: 'eraft_disk_size_bytes{job="eraft", instance="good"}', values: "100x20" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftDiskFillsUp", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftDiskSpaceLow", alertstate="firing"})
         eval_time: 9m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftDiskFillsUp", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftDiskSpaceLow", alertstate="firing"})
         eval_time: 10m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
@@ -297,16 +297,16 @@ tests:
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
-  - name: "EraftCertificateNotTaken: fires for a lasting reload failure, but not while files are replaced"
+  - name: "EraftCertificateReloadFailed: fires for a lasting reload failure, but not while files are replaced"
     interval: 1m
     input_series:
       - { series: 'eraft_tls_reload_failed{job="eraft", instance="bad"}', values: "1x9" }
       - { series: 'eraft_tls_reload_failed{job="eraft", instance="good"}', values: "0x4 1 0x4" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftCertificateNotTaken", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftCertificateReloadFailed", alertstate="firing"})
         eval_time: 4m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftCertificateNotTaken", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftCertificateReloadFailed", alertstate="firing"})
         eval_time: 5m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]
 
@@ -323,15 +323,15 @@ tests:
         eval_time: 360m
         exp_samples: [{ labels: "{}", value: 1 }]
 
-  - name: "EraftLogLinesLost: fires for new losses, but not for old ones"
+  - name: "EraftLogLinesDropped: fires for new losses, but not for old ones"
     interval: 1m
     input_series:
       - { series: 'eraft_log_lines_dropped_total{job="eraft", instance="bad"}', values: "0 0 5" }
       - { series: 'eraft_log_lines_dropped_total{job="eraft", instance="good"}', values: "7 7 7" }
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="EraftLogLinesLost", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftLogLinesDropped", alertstate="firing"})
         eval_time: 1m
         exp_samples: []
-      - expr: count by (instance) (ALERTS{alertname="EraftLogLinesLost", alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname="EraftLogLinesDropped", alertstate="firing"})
         eval_time: 2m
         exp_samples: [{ labels: '{instance="bad"}', value: 1 }]

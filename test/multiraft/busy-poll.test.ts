@@ -19,7 +19,7 @@ class FakeEventLoop {
   });
 
   /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
-  wait(awaited: 'request' | 'answer', ms: number, isTick = false): number {
+  wait(awaited: 'request' | 'response', ms: number, isTick = false): number {
     const startedAt = this.now;
     this.poller.beginWait(awaited);
     while (this.#immediates.length > 0 && this.now < startedAt + ms) {
@@ -53,7 +53,7 @@ test('the loop polls while waits are short, and stops after a few long waits', (
 test('when requests are rare, the loop polls only for disk responses, and only if the disk is fast', () => {
   for (const diskMs of [0.2, 5]) {
     const loop = new FakeEventLoop();
-    const pairs = Array.from({ length: 50 }, () => [loop.wait('answer', diskMs), loop.wait('request', 20)] as const);
+    const pairs = Array.from({ length: 50 }, () => [loop.wait('response', diskMs), loop.wait('request', 20)] as const);
     assert.equal(sum(pairs.map(([, request]) => request)), 0);
     assert.equal(sum(pairs.map(([response]) => response)) > 0, diskMs < 1);
   }
@@ -75,7 +75,7 @@ test('the loop stops polling when other threads compete for the CPU', () => {
 test('next to a CPU-bound thread, polling backs off and excludes lost time slices, and it resumes when the CPU is free', () => {
   const loop = new FakeEventLoop();
   loop.yieldMs = 3;
-  const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('answer', 0.2));
+  const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('response', 0.2));
   assert.ok(waits().filter((ms) => ms > 1).length < 20);
   assert.ok(loop.poller.polledMs < 1);
   loop.yieldMs = 0;

@@ -81,7 +81,10 @@ const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint
 
 test('a standalone store is admitted without confirmation from any peer', () => {
   const standalone = uninitializedNode(1, [1]);
-  assert.deepEqual([standalone.state, standalone.requiredConfirmations, standalone.mayBeAdmitted], ['blank', 0, true]);
+  assert.deepEqual(
+    [standalone.state, standalone.requiredConfirmations, standalone.mayBeAdmitted],
+    ['uninitialized', 0, true],
+  );
 });
 
 test("a peer's confirmation counts only once the peer has persisted the directory id", () => {
@@ -138,7 +141,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
       [2, null],
     ]),
   );
-  assert.equal(uninitializedNode(1, [1, 2], saved).state, 'stranger');
+  assert.equal(uninitializedNode(1, [1, 2], saved).state, 'identityMismatch');
   const member = replica(1, [1, 2], {});
   member.adopt(
     conf([
@@ -147,7 +150,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
     ]),
     5,
   );
-  assert.equal(member.state, 'stranger');
+  assert.equal(member.state, 'identityMismatch');
 });
 
 test('a leader publishes the directory ids of initialized nodes only, once per term', () => {

@@ -110,7 +110,7 @@ function grantsVote(raft: RaftNode, from: number, term: number): boolean {
 test('a replica without corruption needs no repair', () => {
   const { raft } = damaged();
   const repair = new LogRepair(undefined, initialQuorumOf(3));
-  assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['whole', '', false]);
+  assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['intact', '', false]);
 });
 
 test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
@@ -127,7 +127,7 @@ test('a replica under repair waits for its recovery quorum, and then enters the 
   assertGolden('waiting for replica 3', repair.problem);
   repair.onHello(hello(3, 4));
   assert.equal(repair.advance(raft, true), true);
-  assert.deepEqual([repair.phase, raft.term], ['filling', 6]);
+  assert.deepEqual([repair.phase, raft.term], ['catchingUp', 6]);
 });
 
 test("a term found in the corrupt part of the log is used if it is higher than the peers' terms", () => {
@@ -157,12 +157,12 @@ test("the repair ends once the replica has the leader's committed entries and co
   assert.equal(repair.advance(raft, true), false, 'the lost entries may have changed the configuration');
   repair.onConfAdopted(9);
   assert.equal(repair.advance(raft, true), true);
-  assert.equal(repair.phase, 'noting');
+  assert.equal(repair.phase, 'persisting');
   assert.equal(repair.advance(raft, false), false, 'the vote for this term is not durable yet');
   persistAll(raft);
   assert.equal(grantsVote(raft, 3, 6), false, 'the vote for this term is reserved for the leader');
   assert.equal(repair.advance(raft, true), true);
-  assert.deepEqual([repair.phase, repair.problem], ['whole', '']);
+  assert.deepEqual([repair.phase, repair.problem], ['intact', '']);
   for (let i = 0; i < 20; i++) raft.tick();
   assert.equal(grantsVote(raft, 3, 99), true, 'the replica votes normally in a later term');
 });
@@ -178,7 +178,7 @@ test('a configuration entry from the leader completes the catch-up, even at an i
   assert.deepEqual([raft.lastIndex, raft.commit], [3, 3]);
   repair.onConfAdopted(3);
   assert.equal(repair.advance(raft, true), true);
-  assert.equal(repair.phase, 'noting');
+  assert.equal(repair.phase, 'persisting');
 });
 
 test("the commit index on the replica's own disk does not complete the repair", () => {

@@ -218,7 +218,7 @@ test('a peer hello and a group configuration decode to the encoded values', () =
 });
 
 test('a peer rejection decodes to the encoded values', () => {
-  const refusal = { code: 'ERAFT_REPLICA_TWICE', subjectNode: 3, reason: 'two of them' } as const;
+  const refusal = { code: 'ERAFT_DUPLICATE_NODE', subjectNode: 3, reason: 'two of them' } as const;
   assert.deepEqual(decodePeerRefusal(headOf(encodePeerRefusal(refusal))), refusal);
 });
 

@@ -138,7 +138,7 @@ export class TestCluster {
     const { raft } = this.replica(id);
     for (const other of this.replicas.keys()) if (other !== id) raft.onUnreachable(other);
     raft.setHealth('stalled');
-    raft.setHealth('well');
+    raft.setHealth('healthy');
     assert.equal(raft.role, 'follower');
   }
 

@@ -13,7 +13,7 @@ function clusterWithLeader(health: { readonly [id: number]: Health } = {}, slowD
   const ids = [1, 2, 3, 4, 5];
   const cluster = new TestCluster({ voters: ids, slowDisks });
   cluster.elect(1);
-  for (const id of ids.slice(1)) cluster.raft(id).setHealth(health[id] ?? 'well');
+  for (const id of ids.slice(1)) cluster.raft(id).setHealth(health[id] ?? 'healthy');
   cluster.tick(1);
   cluster.stabilize();
   return cluster;
@@ -29,8 +29,8 @@ describe('leadership transfer', () => {
       cluster.stabilize();
       return leaderOf(cluster);
     };
-    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'well' }), 5);
-    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'stalled' }), 3);
+    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'degraded', 4: 'stalled', 5: 'healthy' }), 5);
+    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'degraded', 4: 'stalled', 5: 'stalled' }), 3);
     assert.equal(leaderAfterTransfer({ 2: 'stalled', 3: 'stalled', 4: 'stalled', 5: 'stalled' }), 1);
     const cluster = clusterWithLeader();
     cluster.raft(2).setVotingEnabled(false);
@@ -172,7 +172,7 @@ test('a replica with worse disk health campaigns later, and one with a stalled d
     }
     return Number.POSITIVE_INFINITY;
   };
-  assert.deepEqual((['well', 'doubtful', 'full', 'stalled'] as const).map(timeoutsUntilCampaign), [
+  assert.deepEqual((['healthy', 'degraded', 'full', 'stalled'] as const).map(timeoutsUntilCampaign), [
     1,
     2,
     3,
@@ -193,7 +193,7 @@ test('the leader reports full disks only if they, together with unreachable vote
   assert.deepEqual(fullDisksAfterHeartbeat(), []);
   cluster.raft(3).setHealth('full');
   assert.deepEqual(fullDisksAfterHeartbeat(), [2, 3]);
-  cluster.raft(3).setHealth('well');
+  cluster.raft(3).setHealth('healthy');
   assert.deepEqual(fullDisksAfterHeartbeat(), []);
   cluster.isolate(3);
   for (let i = 0; i < 2 * ELECTION_TICKS; i++) fullDisksAfterHeartbeat();

@@ -65,7 +65,7 @@ describe('§5.1 basics', () => {
     const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 };
     cluster
       .replica(1)
-      .step({ type: 'appendReply', health: 'well', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+      .step({ type: 'appendReply', health: 'healthy', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
     assert.equal(cluster.raft(1).commit, lastIndex);
   });
 });
@@ -271,15 +271,13 @@ describe('§5.3 log replication', () => {
     for (const { index, logTerm, terms, log } of cases) {
       const cluster = threeReplicas({ disks: { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) } });
       const records = terms.map((term, i) => ({ index: index + 1 + i, term, bytes: 100, text: '' }));
-      cluster
-        .replica(1)
-        .step({
-          ...(emptyAppend(2, 1, 4) as Append),
-          index,
-          logTerm,
-          last: index + terms.length,
-          records,
-        } as WireMessage);
+      cluster.replica(1).step({
+        ...(emptyAppend(2, 1, 4) as Append),
+        index,
+        logTerm,
+        last: index + terms.length,
+        records,
+      } as WireMessage);
       cluster.turn(1);
       assert.deepEqual(
         cluster.replica(1).disk.records.map((r) => r.term),
@@ -346,7 +344,7 @@ describe('§5.4 safety', () => {
     cluster.deliver(2, 1);
     const ack = {
       type: 'appendReply',
-      health: 'well',
+      health: 'healthy',
       from: 2,
       to: 1,
       term: 3,

@@ -192,7 +192,7 @@ class RandomRun {
     this.cluster.heal();
     for (const replica of this.cluster.replicas.values()) {
       if (!replica.alive) replica.restart();
-      replica.raft.setHealth('well');
+      replica.raft.setHealth('healthy');
     }
     for (let tick = 0; tick < TICKS_TO_RECOVER; tick++) {
       for (const id of this.#ids) {

@@ -56,7 +56,7 @@ describe('replication', () => {
     assert.equal(cluster.takeMessages(1, 2).length, 0);
     const m = {
       type: 'appendReply',
-      health: 'well',
+      health: 'healthy',
       from: 2,
       to: 1,
       term: 1,
@@ -123,7 +123,7 @@ describe('replication', () => {
     cluster.stabilize();
     const staleReply = {
       type: 'appendReply',
-      health: 'well',
+      health: 'healthy',
       from: 2,
       to: 1,
       term: 1,
@@ -141,7 +141,7 @@ describe('replication', () => {
     cluster.replica(1).propose('x');
     const ack = {
       type: 'appendReply',
-      health: 'well',
+      health: 'healthy',
       to: 1,
       term: 1,
       granted: true,

@@ -333,7 +333,7 @@ describe("safety rule 8: a process pause is not evidence of a peer's failure", (
     cluster.tick(1, 100);
     cluster.raft(1).campaign();
     assert.equal(cluster.raft(1).role, 'follower');
-    cluster.raft(1).setHealth('well');
+    cluster.raft(1).setHealth('healthy');
     cluster.tick(1);
     assert.equal(cluster.raft(1).role, 'preCandidate');
   });

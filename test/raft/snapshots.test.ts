@@ -116,7 +116,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
     const cluster = withFollowerNeedingSnapshot();
     const reply = {
       type: 'appendReply',
-      health: 'well',
+      health: 'healthy',
       from: 3,
       to: 1,
       term: 1,

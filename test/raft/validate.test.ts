@@ -142,7 +142,7 @@ describe('validateMessage', () => {
     ...{ session: 1, commit: 0, compactionLimit: 0, round: 0 },
   });
   const heartbeatReply = (overrides: { index?: number; round?: number; session?: number }): Message => ({
-    ...{ type: 'heartbeatReply', from: 2, to: 1, term: 1, session: 1, index: 1, round: 0, health: 'well' },
+    ...{ type: 'heartbeatReply', from: 2, to: 1, term: 1, session: 1, index: 1, round: 0, health: 'healthy' },
     ...overrides,
   });
 

@@ -239,7 +239,7 @@ for (const backend of HTTP_BACKENDS) {
     test('the status, health, readiness and metrics endpoints report a healthy leader', () =>
       withServedNode(backend, async ({ server: { port }, node }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: utf8('1') });
-        const status = await httpJson<{ clusterId: string; leader: number; replicas: { role: string }[] }>(
+        const status = await httpJson<{ clusterId: string; leader: number; nodes: { role: string }[] }>(
           port,
           '/v1/status',
         );
@@ -263,7 +263,7 @@ for (const backend of HTTP_BACKENDS) {
         ]) {
           assert.ok(metrics.includes(`\n${name}`), name);
         }
-        assert.match(metrics, /^eraft_commit_duration_seconds_count\{replica="1"\} [1-9]/m);
+        assert.match(metrics, /^eraft_commit_duration_seconds_count\{node="1"\} [1-9]/m);
       }));
 
     test('without a leader, writes and reads fail at their timeout, as do stale reads on a node without data', () =>

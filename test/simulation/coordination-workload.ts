@@ -1,8 +1,8 @@
 // An additional workload of watches, keys with a TTL, and locks. It checks three invariants:
 //
-// - WatchStory: a watcher receives a contiguous part of each key's changes in the log, and eventually the last one.
-// - ExpiredUnseen: a read never returns a key that had expired by the log time of an earlier, completed write.
-// - OneHolder: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
+// - WatchMatchesLog: a watcher receives a contiguous part of each key's changes in the log, and eventually the last one.
+// - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
+// - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
@@ -64,7 +64,7 @@ export class CoordinationWorkload {
   }
 
   start(store: Store, clock: ProcessClock): void {
-    if (!this.#deps.options.services || !this.#isWriting) return;
+    if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
     const think = (ms: number): Promise<void> =>
       new Promise((resolve) => clock.after(this.#prng.exponential(ms), resolve));
     const repeat = async (ms: number, shouldContinue: () => boolean, work: () => Promise<void>): Promise<void> => {
@@ -96,7 +96,7 @@ export class CoordinationWorkload {
    * @param noShardLost - If false, checks the log once and does not wait.
    */
   async finish(stepper: TimeStepper, noShardLost: boolean): Promise<void> {
-    if (!this.#deps.options.services || !this.#isWriting) return;
+    if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
     this.#isWriting = false;
     for (let round = 0; !this.#checkAgainstLog() && noShardLost; round++) {
       if (round === 60) throw new Violation('Liveness', 'a key did not expire, or a watcher did not receive a change');
@@ -115,7 +115,7 @@ export class CoordinationWorkload {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
-    if (this.#deps.options.placeEveryMs > 0 && prng.chance(0.25))
+    if (this.#deps.options.placementEveryMs > 0 && prng.chance(0.25))
       await store.transact(
         prng
           .shuffled(KEYS)
@@ -139,10 +139,10 @@ export class CoordinationWorkload {
     this.#holder = { lock, clockJumps };
     this.#deps.trace.recordEvent(`the lock is acquired with token ${lock.token}`);
     if (previousLock !== undefined && previousLock.token >= lock.token)
-      throw new Violation('OneHolder', `token ${lock.token} was granted after token ${previousLock.token}`);
+      throw new Violation('LockExclusive', `token ${lock.token} was granted after token ${previousLock.token}`);
     if (previousLock?.lost.aborted === false && clocksAgree)
       throw new Violation(
-        'OneHolder',
+        'LockExclusive',
         `token ${lock.token} was granted while the holder of token ${previousLock.token} still relied on the lock`,
       );
     await work();
@@ -159,7 +159,7 @@ export class CoordinationWorkload {
       for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
         for (const change of batch.changes) {
           if (change.type === 'reset')
-            throw new Violation('WatchStory', 'a watcher received a reset instead of its changes');
+            throw new Violation('WatchMatchesLog', 'a watcher received a reset instead of its changes');
           if ('key' in change)
             recordChange(changesByKey, change.key, change.revision, 'value' in change ? change.value : 'gone');
         }
@@ -183,14 +183,17 @@ export class CoordinationWorkload {
       ];
       if (expiresAt <= time)
         throw new Violation(
-          'ExpiredUnseen',
+          'NoExpiredRead',
           `${key} (revision ${foundRevision}) expired at ${expiresAt}, but was read after log time ${time}`,
         );
     }
     for (const [key, received] of this.#allWatches.flatMap((watch) => [...watch])) {
       const logged = changesByKey.get(key) ?? '';
       if (!logged.includes(received))
-        throw new Violation('WatchStory', `for ${key}, a watcher received\n${received}\nbut the log has\n${logged}`);
+        throw new Violation(
+          'WatchMatchesLog',
+          `for ${key}, a watcher received\n${received}\nbut the log has\n${logged}`,
+        );
     }
     const isUpToDate = (received: ChangesByKey, key: string): boolean =>
       received.has(key) ? (changesByKey.get(key) ?? '').endsWith(received.get(key) ?? '') : !liveKeys.has(key);

@@ -15,7 +15,7 @@ interface Run {
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];
-  const result = await runSeed(applySettings(drawOptions(seed), ['placeEveryMs=0', ...settings]), {
+  const result = await runSeed(applySettings(drawOptions(seed), ['placementEveryMs=0', ...settings]), {
     write: (line) => {
       lines.push(line);
       for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
@@ -39,17 +39,23 @@ function assertHappened(events: readonly RunEvent[], ...sequence: readonly RunEv
 }
 
 test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', async () => {
-  const { events } = await run(9, 'sessionsMax=3', 'clients=5', 'faults=crash,cut,client-reset', 'faultEveryMs=200');
+  const { events } = await run(
+    9,
+    'sessionsMax=3',
+    'clients=5',
+    'faults=crash,one-way-partition,client-reset',
+    'faultEveryMs=200',
+  );
   assertHappened(events, { event: 'error', code: 'ERAFT_SESSION_EXPIRED' });
 });
 
 test('writes with a guessed session id violate no invariant', async () => {
-  const { events } = await run(3, 'replicas=1', 'faults=guess', 'faultEveryMs=50', 'safetyMs=5000');
-  assert.ok(events.filter((item) => matches(item, { event: 'fault', name: 'guess' })).length > 10);
+  const { events } = await run(3, 'nodes=1', 'faults=guess-session', 'faultEveryMs=50', 'safetyMs=5000');
+  assert.ok(events.filter((item) => matches(item, { event: 'fault', name: 'guess-session' })).length > 10);
 });
 
 test('a log with bit rot is repaired, and a node with a wiped disk detects an identity mismatch', async () => {
-  const settings = ['replicas=5', 'faults=bit-rot,emptied-disk', 'faultEveryMs=300', 'safetyMs=12000'];
+  const settings = ['nodes=5', 'faults=bit-rot,wipe-disk', 'faultEveryMs=300', 'safetyMs=12000'];
   const { events } = await run(2, ...settings);
   assertHappened(events, { event: 'fault', name: 'bit-rot' }, { event: 'log-repaired' });
   assertHappened(events, { event: 'disk-emptied' }, { event: 'identity-mismatch' });
@@ -57,12 +63,12 @@ test('a log with bit rot is repaired, and a node with a wiped disk detects an id
 
 test('after log repair a node counts as intact again, so bit rot can hit further nodes', async () => {
   const settings = [
-    'replicas=3',
+    'nodes=3',
     'faults=bit-rot',
     'faultEveryMs=300',
     'safetyMs=12000',
     'healAll=true',
-    'placeEveryMs=0',
+    'placementEveryMs=0',
   ];
   const simulation = new Simulation(applySettings(drawOptions(2), settings));
   const { violation, faults } = await simulation.run();
@@ -72,14 +78,20 @@ test('after log repair a node counts as intact again, so bit rot can hit further
 });
 
 test('a node whose data directory is rolled back detects it and repairs its log', async () => {
-  const settings = ['replicas=3', 'faults=old-folder', 'faultEveryMs=500', 'safetyMs=8000', 'anew=false'];
+  const settings = [
+    'nodes=3',
+    'faults=rollback-data-dir',
+    'faultEveryMs=500',
+    'safetyMs=8000',
+    'recreateCluster=false',
+  ];
   const { events } = await run(1, ...settings);
   assertHappened(events, { event: 'old-copy-restored' }, { event: 'data-loss-suspected' }, { event: 'log-repaired' });
 });
 
 test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
-  const settings = ['replicas=5', 'faults=emptied-disk', 'faultEveryMs=300', 'safetyMs=10000', 'anew=false'];
-  const runs = [13, 16].map((seed) => run(seed, ...settings, 'changeEveryMs=0', 'placeEveryMs=500'));
+  const settings = ['nodes=5', 'faults=wipe-disk', 'faultEveryMs=300', 'safetyMs=10000', 'recreateCluster=false'];
+  const runs = [13, 16].map((seed) => run(seed, ...settings, 'membershipEveryMs=0', 'placementEveryMs=500'));
   const events = (await Promise.all(runs)).flatMap((item) => item.events);
   assertHappened(events, { event: 'disk-emptied', lostShards: 0 });
   assert.ok(events.some(({ event, lostShards }) => event === 'disk-emptied' && lostShards !== 0));
@@ -87,37 +99,52 @@ test('in a sharded cluster a node with a wiped disk is replaced, both with and w
 });
 
 test('a recreated sharded cluster rejects old clients and splits again', async () => {
-  const settings = ['replicas=3', 'faults=crash', 'safetyMs=5000', 'anew=true', 'changeEveryMs=0', 'placeEveryMs=500'];
+  const settings = [
+    'nodes=3',
+    'faults=crash',
+    'safetyMs=5000',
+    'recreateCluster=true',
+    'membershipEveryMs=0',
+    'placementEveryMs=500',
+  ];
   const { events } = await run(1, ...settings);
   assertHappened(events, { event: 'replica-added' }, { event: 'cluster-recreated' }, { event: 'replica-added' });
   assertHappened(events, { event: 'cluster-recreated' }, { event: 'error', code: 'ERAFT_WRONG_CLUSTER' });
 });
 
 test('automatic splits occur under faults and are deterministic', async () => {
-  const settings = ['replicas=3', 'faults=crash,cut', 'safetyMs=6000', 'anew=false', 'keys=10', 'valueBytes=100'];
-  const runOnce = () => run(1, ...settings, 'changeEveryMs=0', 'placeEveryMs=5000', 'splitSize=300', 'splitLoad=10');
+  const settings = [
+    'nodes=3',
+    'faults=crash,one-way-partition',
+    'safetyMs=6000',
+    'recreateCluster=false',
+    'keys=10',
+    'valueBytes=100',
+  ];
+  const runOnce = () =>
+    run(1, ...settings, 'membershipEveryMs=0', 'placementEveryMs=5000', 'splitSize=300', 'splitLoad=10');
   const { log, events } = await runOnce();
   assertHappened(events, { event: 'shard-split', by: 'size' });
   assert.ok(log === (await runOnce()).log);
 });
 
 test('a failed store write or flush stops the node, which then restarts', async () => {
-  const settings = ['replicas=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
+  const settings = ['nodes=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const { events } = await run(2, ...settings);
   assertHappened(events, { event: 'replica-failed', operation: 'store-write' });
   assertHappened(events, { event: 'replica-failed', operation: 'store-flush' });
 });
 
 test('a node detects a full disk and recovers when space is available', async () => {
-  const settings = ['replicas=1', 'faults=full-disk', 'faultEveryMs=500', 'safetyMs=13000', 'valueBytes=2000'];
+  const settings = ['nodes=1', 'faults=full-disk', 'faultEveryMs=500', 'safetyMs=13000', 'valueBytes=2000'];
   const extraSettings = [
     'segmentBytes=262144',
     'thinkMs=5',
-    'reads=0.2',
+    'readFraction=0.2',
     'clients=3',
-    'lanes=2',
+    'callersPerClient=2',
     'maxLogBytes=-1',
-    'placeEveryMs=0',
+    'placementEveryMs=0',
   ];
   const simulation = new Simulation(applySettings(drawOptions(4), [...settings, ...extraSettings]));
   const { checker } = simulation;

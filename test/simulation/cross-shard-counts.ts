@@ -12,9 +12,9 @@ export const CROSS_SHARD_KINDS = [
   'getMany',
   'snapshot scans',
   'backups',
-  'wide commands',
-  'loans',
-  'loans not used',
+  'cross-shard commands',
+  'prepares',
+  'prepares without import',
 ] as const;
 export type CrossShardKind = (typeof CROSS_SHARD_KINDS)[number];
 export type CrossShardCounts = Partial<Record<CrossShardKind, number>>;
@@ -39,7 +39,7 @@ export function countCall(
 
 export function countLog(counts: CrossShardCounts, log: readonly AppliedCommand[]): void {
   const countKind = (wantedKind: number): number => log.filter(({ kind }) => kind === wantedKind).length;
-  addCount(counts, 'wide commands', log.filter(isCrossShard).length);
-  addCount(counts, 'loans', countKind(COMMAND.prepare));
-  addCount(counts, 'loans not used', countKind(COMMAND.prepare) - countKind(COMMAND.import));
+  addCount(counts, 'cross-shard commands', log.filter(isCrossShard).length);
+  addCount(counts, 'prepares', countKind(COMMAND.prepare));
+  addCount(counts, 'prepares without import', countKind(COMMAND.prepare) - countKind(COMMAND.import));
 }

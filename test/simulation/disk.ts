@@ -154,7 +154,7 @@ export abstract class SimulatedDisk {
   }
 }
 
-/** Where `rotMemory` has flipped bits. */
+/** Where `corruptMemoryDisk` has flipped bits. */
 export interface BitRotLocation {
   /** The sequence number of the damaged frame. */
   readonly frame: number;
@@ -163,13 +163,13 @@ export interface BitRotLocation {
 }
 
 /**
- * Parses the result of `rotMemory`; undefined if it damaged nothing. Only the numbers after the file name are read: the
+ * Parses the result of `corruptMemoryDisk`; undefined if it damaged nothing. Only the numbers after the file name are read: the
  * frame, and for a frame with entries the first index, the last index and the group.
  */
 export function parseBitRot(description: string): BitRotLocation | undefined {
   if (description === '') return undefined;
   const numbers = description.split('.log')[1]?.match(/\d+/g)?.map(Number) ?? [];
   if (numbers.length !== 1 && numbers.length !== 4)
-    throw new Error(`cannot parse the result of rotMemory: ${description}`);
+    throw new Error(`cannot parse the result of corruptMemoryDisk: ${description}`);
   return { frame: numbers[0] ?? 0, lastIndex: numbers.at(2) };
 }

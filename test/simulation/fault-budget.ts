@@ -97,7 +97,7 @@ export class FaultBudget {
    * whose disk still exists is down or has applied nothing.
    */
   #stableConfOf({ group, replicas }: GroupChecker): Configuration | null {
-    const running = replicas.filter(({ node: { multiRaft } }) => multiRaft?.groups.some(({ id }) => id === group));
+    const running = replicas.filter(({ node: { multiRaft } }) => multiRaft?.replicas.some(({ id }) => id === group));
     const rafts = running.flatMap(({ raft }) => raft ?? []);
     const conf = rafts.find(({ role }) => role === 'leader')?.conf;
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;

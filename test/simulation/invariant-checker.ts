@@ -95,7 +95,10 @@ export class InvariantChecker implements ReplicaObserver {
     const committed = parent?.committed.slice(0, origin?.index) ?? [];
     const range = parent?.rangeOfChild(group) ?? ALL_KEYS;
     if (origin === null || committed.length < origin.index || committed.at(-1)?.term !== origin.term)
-      this.fail('SplitAlike', `node ${node.id} has a replica of group ${group}, which no committed split created`);
+      this.fail(
+        'SplitDeterministic',
+        `node ${node.id} has a replica of group ${group}, which no committed split created`,
+      );
     return this.#addGroup(group, { origin, range, committed });
   }
 
@@ -143,7 +146,7 @@ export class InvariantChecker implements ReplicaObserver {
       if (replica !== undefined) this.#groups.get(group)?.onSend(replica, message);
       else
         this.fail(
-          'GoneForGood',
+          'RemovalIsPermanent',
           `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`,
         );
     }

@@ -159,7 +159,7 @@ const reply = {
   hintTerm: 0,
   granted: true,
   type: 'appendReply',
-  health: 'well',
+  health: 'healthy',
 } as const;
 
 const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
@@ -168,7 +168,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.set(2, { role: 'leader', term: 3 });
     fixture.set(3, { role: 'leader', term: 2 });
   },
-  GivenBack: (fixture) => {
+  LogRepairComplete: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
     fixture.set(1, { commit: 2 });
     const fake = fixture.fake(2);
@@ -225,7 +225,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.write([1], ['1/1']);
     fixture.checker.check();
   },
-  OwnTermCounting: (fixture) => {
+  CommitsOwnTerm: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/2']);
     fixture.set(1, { role: 'leader', term: 2 });
     fixture.set(1, { commit: 2 });
@@ -253,7 +253,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.set(1, { term: 3 });
     fixture.set(1, { term: 2 });
   },
-  OrderOfMarks: (fixture) => {
+  IndexOrder: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
     fixture.set(1, { commit: 2, firstIndex: 2 }, 1);
     fixture.set(1, { firstIndex: 3 }, 1);
@@ -269,31 +269,31 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     fixture.fake(1).image.durableHardState = { term: 2, vote: 3, commit: 0 };
     fixture.send({ type: 'voteReply', from: 1, to: 3, term: 2, granted: true });
   },
-  'PromisesKept: appendReply from 2': (fixture) => {
+  'AckIsDurable: appendReply from 2': (fixture) => {
     fixture.write([2], ['1/1'], true, { term: 1, vote: 1, commit: 0 });
     fixture.send({ ...reply, from: 2, to: 1, term: 1, index: 1 });
     fixture.write([2], ['2/1'], false);
     fixture.send({ ...reply, from: 2, to: 1, term: 1, index: 2 });
   },
-  'PromisesKept: appendReply from 3 to 1 in term 2 acknowledges entry 1 of term 1': (fixture) => {
+  'AckIsDurable: appendReply from 3 to 1 in term 2 acknowledges entry 1 of term 1': (fixture) => {
     fixture.write([1], ['1/2'], true, { term: 2, vote: 1, commit: 0 });
     fixture.write([3], ['1/1'], true, { term: 2, vote: 1, commit: 0 });
     fixture.set(1, { role: 'leader', term: 2 });
     fixture.send({ ...reply, from: 3, to: 1, term: 2, index: 1 });
   },
-  'EmptiedStaysOut: replica 1 sends vote': (fixture) => {
+  'WipedNodeIsSilent: replica 1 sends vote': (fixture) => {
     fixture.write([1], [], true, { term: 2, vote: 1, commit: 0 });
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.fake(1).node.wiped = true;
     fixture.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
-  'OldCopyNoticed: replica 1 sends voteReply to 2': (fixture) => {
+  'RollbackDetected: replica 1 sends voteReply to 2': (fixture) => {
     fixture.fake(1).node.hasUndetectedRollback = true;
     fixture.write([1], [], true, { term: 2, vote: 2, commit: 0 });
     fixture.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     fixture.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
   },
-  'ReadsCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (fixture) => {
+  'ReadIndexCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (fixture) => {
     const { raft } = fixture.fake(1);
     fixture.write([1, 2], ['1/1', '2/1']);
     fixture.set(1, { commit: 1 });
@@ -307,7 +307,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     raft.ready();
     fixture.checker.check();
   },
-  'RefusalsKept: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (fixture) => {
+  'RejectedNotApplied: batch 1/7/1 was rejected with ERAFT_UNAVAILABLE': (fixture) => {
     const connections = [{}, {}] as const;
     fixture.sendWrite(connections[0], 1);
     fixture.write([1], ['1/1'], true, null, ['7/1']);
@@ -333,7 +333,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
       fixture.set(id, {});
     }
   },
-  'AnsweredAsAsked: a client receives a response to request 2': (fixture) => {
+  'ResponseMatchesRequest: a client receives a response to request 2': (fixture) => {
     const connections = [{}, {}] as const;
     fixture.sendWrite(connections[0], 1);
     fixture.sendWrite(connections[1], 2);

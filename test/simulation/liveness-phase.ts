@@ -73,7 +73,7 @@ export class LivenessPhase {
     const intactNodes = prng.shuffled(faultBudget().intactNodes);
     const conf = faultBudget().stableConf;
     // With shards, any node may be needed for some shard's quorum.
-    if (options.healAll || options.placeEveryMs > 0 || conf === null || !membershipChanger.isIdle) return [];
+    if (options.healAll || options.placementEveryMs > 0 || conf === null || !membershipChanger.isIdle) return [];
     if (
       !faultBudget()
         .membersOf(conf)
@@ -102,7 +102,7 @@ export class LivenessPhase {
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
-    if (options.placeEveryMs > 0)
+    if (options.placementEveryMs > 0)
       await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(SERVE_MS);
@@ -145,8 +145,8 @@ export class LivenessPhase {
   readonly #isServed = (key: string): boolean =>
     !this.#isKeyLost(key) &&
     !this.#txnLocks.some(
-      ({ home, first, last }) =>
-        this.#deps.faultBudget().isShardLost(home) && toLatin1(first) <= key && key <= toLatin1(last),
+      ({ coordinator, first, last }) =>
+        this.#deps.faultBudget().isShardLost(coordinator) && toLatin1(first) <= key && key <= toLatin1(last),
     );
 
   #isKeyLost(key: string): boolean {
@@ -164,10 +164,10 @@ export class LivenessPhase {
   }
 
   /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
-  #isUnresolvable({ home, first, last }: TransactionLockInfo): boolean {
+  #isUnresolvable({ coordinator, first, last }: TransactionLockInfo): boolean {
     const [from, to] = [toLatin1(first), toLatin1(last)];
     const keys = [from, to, ...this.#deps.keys.filter((key) => key > from && key < to)];
-    return this.#deps.faultBudget().isShardLost(home) || keys.some((key) => this.#isKeyLost(key));
+    return this.#deps.faultBudget().isShardLost(coordinator) || keys.some((key) => this.#isKeyLost(key));
   }
 
   /** The members of the leader's configuration. Empty while there is no leader. */
@@ -222,7 +222,7 @@ export class LivenessPhase {
     if (leader === 0) return false;
     const last = cluster.node(leader).raft?.lastIndex ?? 0;
     return this.#healthyMembers.every(
-      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.group.applier.applied === last,
+      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.metaGroup.applier.applied === last,
     );
   }
 }

@@ -16,8 +16,8 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       flushLogBytes: options.flushLogBytes,
       inlineBytesMax: options.inlineBytesMax,
       resultsBytesMax: options.resultsBytesMax,
-      viewsMax: options.viewsMax,
-      viewIdleMs: options.viewIdleMs,
+      readSnapshotsMax: options.readSnapshotsMax,
+      readSnapshotIdleMs: options.readSnapshotIdleMs,
       cacheBytes: 1 * MiB,
       // Large enough that `flushLogBytes` triggers first. RocksDB's own flushes are not deterministic.
       memtableBytes: 4 * MiB,

@@ -127,7 +127,7 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   get raft(): RaftNode | null {
-    return this.multiRaft?.group.raft ?? null;
+    return this.multiRaft?.metaGroup.raft ?? null;
   }
 
   get running(): boolean {

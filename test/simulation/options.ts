@@ -6,7 +6,7 @@ import { FAULTS, type FaultName, OPT_IN_FAULTS } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
-  readonly replicas: number;
+  readonly nodes: number;
   /** The faults enabled in this run. Using a subset lets each fault also occur without the others. */
   readonly faults: readonly FaultName[];
   /** The duration of the safety phase, in which faults are injected. All times are virtual. */
@@ -16,31 +16,31 @@ export interface RunOptions {
   /** If false, the liveness phase heals only a quorum, and the other nodes stay down. */
   readonly healAll: boolean;
   /** The mean time between membership changes. Zero disables them. */
-  readonly changeEveryMs: number;
+  readonly membershipEveryMs: number;
   /** The mean time between shard splits and moves. Zero means that there is only one shard. */
-  readonly placeEveryMs: number;
+  readonly placementEveryMs: number;
   /**
    * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Both are zero
-   * (disabled) unless set, and need `placeEveryMs`.
+   * (disabled) unless set, and need `placementEveryMs`.
    */
   readonly splitSize: number;
   readonly splitLoad: number;
   /** Whether clients also use watches, locks and keys with a TTL. */
-  readonly services: boolean;
+  readonly coordinationWorkload: boolean;
   /** Whether the cluster is finally deleted and recreated at the same addresses, while the clients keep running. */
-  readonly anew: boolean;
+  readonly recreateCluster: boolean;
 
   readonly clients: number;
   /** The number of HTTP clients, in addition to `clients`. */
   readonly httpClients: number;
   /** The number of concurrent callers per client. */
-  readonly lanes: number;
+  readonly callersPerClient: number;
   readonly keys: number;
   readonly thinkMs: number;
   readonly timeoutMs: number;
   readonly valueBytes: number;
   /** The fraction of operations that are reads. */
-  readonly reads: number;
+  readonly readFraction: number;
 
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
@@ -61,8 +61,8 @@ export interface RunOptions {
   readonly flushLogBytes: number;
   readonly inlineBytesMax: number;
   readonly resultsBytesMax: number;
-  readonly viewsMax: number;
-  readonly viewIdleMs: number;
+  readonly readSnapshotsMax: number;
+  readonly readSnapshotIdleMs: number;
 
   /**
    * The size of the session table, which evicts the least recently used session. Clients need at least 2 to make
@@ -96,22 +96,22 @@ export interface RunOptions {
 export function drawOptions(seed: number): RunOptions {
   const prng = new Prng(seed, 'options');
   const heartbeatIntervalMs = prng.pick([20, 50, 100]);
-  const changeEveryMs = drawMembershipInterval(new Prng(seed, 'members'));
-  const placeEveryMs = drawPlacementInterval(new Prng(seed, 'shards'));
+  const membershipEveryMs = drawMembershipInterval(new Prng(seed, 'members'));
+  const placementEveryMs = drawPlacementInterval(new Prng(seed, 'shards'));
   return {
     seed,
-    replicas: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
+    nodes: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
     faults: drawFaults(prng),
     // Runs with shards are shorter, because they have several times as many events per second.
-    safetyMs: Math.round(prng.between(14_000, 30_000) * (placeEveryMs > 0 ? 0.6 : 1)),
+    safetyMs: Math.round(prng.between(14_000, 30_000) * (placementEveryMs > 0 ? 0.6 : 1)),
     faultEveryMs: Math.round(prng.between(250, 1_200)),
     healAll: prng.chance(0.7),
-    changeEveryMs,
-    placeEveryMs,
+    membershipEveryMs,
+    placementEveryMs,
     splitSize: 0,
     splitLoad: 0,
-    services: new Prng(seed, 'services').chance(0.3),
-    anew: prng.chance(0.15) && changeEveryMs === 0,
+    coordinationWorkload: new Prng(seed, 'services').chance(0.3),
+    recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
     ...drawClients(prng),
     heartbeatIntervalMs,
     electionTimeoutMs: heartbeatIntervalMs * prng.pick([5, 8, 10]),
@@ -141,18 +141,18 @@ function drawFaults(prng: Prng): FaultName[] {
 
 function drawClients(prng: Prng) {
   const clients = prng.pick([2, 3, 4, 5]);
-  const lanes = prng.pick([1, 2, 3]);
+  const callersPerClient = prng.pick([1, 2, 3]);
   const httpClients = prng.pick([0, 1, 2]);
   const callsPerSecond = prng.between(70, 160); // Shared by all clients, so that all runs cost about the same.
   return {
     clients,
     httpClients,
-    lanes,
+    callersPerClient,
     keys: prng.pick([3, 4, 6, 10]),
-    thinkMs: Math.round((1_000 * (clients + httpClients) * lanes) / callsPerSecond),
+    thinkMs: Math.round((1_000 * (clients + httpClients) * callersPerClient) / callsPerSecond),
     timeoutMs: prng.pick([1_000, 2_000, 5_000, 10_000]),
     valueBytes: prng.pick([8, 8, 100, 1_000]),
-    reads: prng.pick([0.2, 0.5, 0.7]),
+    readFraction: prng.pick([0.2, 0.5, 0.7]),
   };
 }
 
@@ -186,8 +186,8 @@ function drawStorage(prng: Prng) {
     flushLogBytes: smallOr([4 * KiB, 32 * KiB], 256 * KiB),
     inlineBytesMax: smallOr([0, 512], 64 * KiB),
     resultsBytesMax: smallOr([1, 1 * KiB], 16 * MiB),
-    viewsMax: smallOr([1, 2], 64),
-    viewIdleMs: smallOr([200], 30_000),
+    readSnapshotsMax: smallOr([1, 2], 64),
+    readSnapshotIdleMs: smallOr([200], 30_000),
   };
 }
 

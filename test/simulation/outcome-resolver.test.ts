@@ -6,16 +6,16 @@ import { applySettings, drawOptions } from './options.js';
 import { type ClusterHistory, Simulation } from './simulation.js';
 
 const SETTINGS = [
-  'replicas=3',
+  'nodes=3',
   'clients=5',
-  'lanes=3',
+  'callersPerClient=3',
   'timeoutMs=1000',
-  'reads=0.2',
+  'readFraction=0.2',
   'safetyMs=9000',
   'faultEveryMs=300',
   'faults=isolate,crash,hung-disk',
-  'anew=false',
-  'placeEveryMs=0',
+  'recreateCluster=false',
+  'placementEveryMs=0',
 ];
 
 function unknownAppendsIn(history: History): number[] {

@@ -32,12 +32,13 @@ export function installPeerNetworkHooks(
   hub.onCorruptionUndetected = (from, to) => {
     if (damage?.isInSelfChecksummedTail === false)
       checker().fail(
-        'DamageNoticed',
+        'FrameCorruptionDetected',
         `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`,
       );
   };
   hub.onInvalidFrame = (from, to, error) => {
-    if (damage === null) checker().fail('NoGarbage', `node ${to} rejects an intact frame from node ${from}: ${error}`);
+    if (damage === null)
+      checker().fail('IntactFrameAccepted', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {
     trace.bytes(from, to, frame);

@@ -70,7 +70,8 @@ export class ProcessSupervisor {
     }
     clientNetwork().onNodeStarted(node);
     trace.recordEvent(`node ${node.id} is up`);
-    if (node.hasMissedBitRot) fail('RotUnnoticed', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
+    if (node.hasMissedBitRot)
+      fail('BitRotDetected', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
   }
 
   async #onStartFailed(node: SimulatedNode, error: unknown): Promise<void> {
@@ -114,7 +115,7 @@ export class ProcessSupervisor {
   onNodeFailed(node: SimulatedNode): void {
     const { prng, fail } = this.#deps;
     const unexpected = this.expectedFailures.checkFailure(node);
-    if (unexpected !== '') fail('FailedByItself', `node ${node.id}: ${unexpected}`);
+    if (unexpected !== '') fail('UnexpectedNodeFailure', `node ${node.id}: ${unexpected}`);
     this.killAndRestart(node, prng.chance(0.7) ? 'power' : 'process', prng.exponential(RESTART_MS));
   }
 }

@@ -14,15 +14,15 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };
   if (options.clients > 1) yield { ...options, clients: options.clients - 1 };
-  if (options.lanes > 1) yield { ...options, lanes: options.lanes - 1 };
+  if (options.callersPerClient > 1) yield { ...options, callersPerClient: options.callersPerClient - 1 };
   if (options.keys > 1) yield { ...options, keys: Math.ceil(options.keys / 2) };
-  if (options.replicas > 1) yield { ...options, replicas: options.replicas - 1 };
+  if (options.nodes > 1) yield { ...options, nodes: options.nodes - 1 };
   for (const name of ['loss', 'duplication', 'reordering', 'drift', 'jitterMs'] as const) {
     if (options[name] > 0) yield { ...options, [name]: 0 };
   }
   if (options.valueBytes > 8) yield { ...options, valueBytes: 8 };
-  if (options.changeEveryMs > 0) yield { ...options, changeEveryMs: 0 };
-  if (options.anew) yield { ...options, anew: false };
+  if (options.membershipEveryMs > 0) yield { ...options, membershipEveryMs: 0 };
+  if (options.recreateCluster) yield { ...options, recreateCluster: false };
   if (options.httpClients > 0) yield { ...options, httpClients: options.httpClients - 1 };
   if (!options.healAll) yield { ...options, healAll: true };
 }

@@ -111,7 +111,7 @@ export class Simulation implements SimulationContext {
     this.prng = new Prng(options.seed, 'faults');
     const clockPrng = new Prng(options.seed, 'clocks');
     const diskPrng = new Prng(options.seed, 'disks');
-    const ids = Array.from({ length: options.replicas }, (_, i) => i + 1);
+    const ids = Array.from({ length: options.nodes }, (_, i) => i + 1);
     const clockRates = new Map(ids.map((id) => [id, 1 + options.drift * (2 * clockPrng.next() - 1)]));
     this.cluster = new Cluster({
       ids,
@@ -160,7 +160,7 @@ export class Simulation implements SimulationContext {
     this.#placementChanger = new PlacementChanger({
       sim: this,
       prng: new Prng(options.seed, 'placer'),
-      meanIntervalMs: options.placeEveryMs,
+      meanIntervalMs: options.placementEveryMs,
       splitLimits: { size: options.splitSize || null, load: options.splitLoad || null },
       splitKeys: this.#workload.keys,
       trace: (text) => this.trace.recordEvent(text),
@@ -215,7 +215,7 @@ export class Simulation implements SimulationContext {
 
   readonly #onUnexpectedError = (error: unknown): void => {
     const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.checker.violation ??= error instanceof Violation ? error : new Violation('Defect', details);
+    this.checker.violation ??= error instanceof Violation ? error : new Violation('UnexpectedError', details);
   };
 
   #membershipDeps(initialMachines: readonly number[]): MembershipChangerDeps {
@@ -223,7 +223,7 @@ export class Simulation implements SimulationContext {
       sim: this,
       prng: new Prng(this.options.seed, 'operator'),
       initialMachines,
-      meanIntervalMs: this.options.changeEveryMs,
+      meanIntervalMs: this.options.membershipEveryMs,
       startNode: (node) => {
         this.checker.addNodes(node);
         this.#supervisor.start(node);
@@ -303,7 +303,7 @@ export class Simulation implements SimulationContext {
 
   #finishHistory(): void {
     const history = this.history.operations();
-    const isSharded = this.options.placeEveryMs > 0;
+    const isSharded = this.options.placementEveryMs > 0;
     const log = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
     countLog(this.#crossShardCounts, log);
     for (const { batch } of log) this.checker.onBatchApplied(batch);
@@ -316,13 +316,13 @@ export class Simulation implements SimulationContext {
     this.workloadRunner.start();
     this.#membershipChanger.start();
     this.#placementChanger.start();
-    if (options.placeEveryMs > 0) this.#nodeReplacer.start();
+    if (options.placementEveryMs > 0) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
     await this.#stepper.runFor(options.safetyMs);
     this.#isHealed = true;
     this.#livenessPhase.healFaults();
     await this.#livenessPhase.awaitRecovery();
-    if (!options.anew) return;
+    if (!options.recreateCluster) return;
     await this.#recreateCluster();
     await this.#livenessPhase.awaitRecovery();
   }
@@ -347,7 +347,7 @@ export class Simulation implements SimulationContext {
     this.#supervisor.keptDown = [];
     this.#startAll();
     this.workloadRunner.startCallers();
-    if (this.options.placeEveryMs === 0) return;
+    if (this.options.placementEveryMs === 0) return;
     this.#placementChanger.start();
     await this.#stepper.runFor(RECREATED_PLACEMENT_MS);
     this.#placementChanger.stop();
@@ -411,7 +411,7 @@ export class Simulation implements SimulationContext {
       const description = FAULT_INJECTORS[name](this);
       if (description !== null) {
         this.#faultCount++;
-        if (name === 'jump') this.#coordination.clockJumps++;
+        if (name === 'clock-jump') this.#coordination.clockJumps++;
         this.trace.recordEvent(`fault ${name}: ${description}`);
         this.report({ event: 'fault', name });
       }

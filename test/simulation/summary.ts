@@ -28,7 +28,7 @@ export class Summary {
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
     // Runs with cross-shard transactions are shorter, so their cross-shard counts are checked instead.
-    if (!crossShardCounts.loans) this.#operations.push(operations);
+    if (!crossShardCounts.prepares) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
   }

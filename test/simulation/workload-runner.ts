@@ -101,7 +101,7 @@ export class WorkloadRunner {
   startCallers(): void {
     this.stopped = false;
     for (const client of this.#clients) {
-      for (let callerIndex = 0; callerIndex < this.#deps.options.lanes; callerIndex++)
+      for (let callerIndex = 0; callerIndex < this.#deps.options.callersPerClient; callerIndex++)
         this.#scheduleNextCall(client, client.id * CALLER_IDS_PER_CLIENT + callerIndex, { revision: 0 });
     }
   }

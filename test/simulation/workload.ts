@@ -23,13 +23,13 @@ export interface WorkloadOptions {
   /** The number of keys of each kind: registers, lists and numbers. */
   readonly keys: number;
   /** The fraction of calls that are reads. */
-  readonly reads: number;
+  readonly readFraction: number;
   readonly valueBytes: number;
   /**
    * A positive value means that there may be several shards. Range deletions then have no limit, because the effect of
    * a limited one on a single key cannot be checked.
    */
-  readonly placeEveryMs?: number;
+  readonly placementEveryMs?: number;
 }
 
 const SCAN_LIMIT = 4;
@@ -68,7 +68,7 @@ export class Workload {
   next(state: CallerState, readOnly = false): WorkloadRequest {
     const prng = this.#prng;
     const isCrossShard = this.#hasShards && prng.chance(CROSS_SHARD_FRACTION);
-    if (prng.chance(this.#options.reads) || readOnly) {
+    if (prng.chance(this.#options.readFraction) || readOnly) {
       if (isCrossShard) return this.#crossShardRead();
       if (prng.chance(READ_ALL_FRACTION)) return this.readAll();
       return prng.pick([
@@ -102,7 +102,7 @@ export class Workload {
   }
 
   get #hasShards(): boolean {
-    return (this.#options.placeEveryMs ?? 0) > 0;
+    return (this.#options.placementEveryMs ?? 0) > 0;
   }
 
   /**

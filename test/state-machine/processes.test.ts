@@ -74,7 +74,7 @@ test('the ledger example behaves as its README describes, and survives the loss 
   assert.deepEqual(await request(`${one}?to=ada&cents=100`), { ok: true, balance: 100 });
   await children.stop([1]);
   assert.deepEqual(await request(`${two}?from=ada&to=bob&cents=30`), { ok: true, balance: 70 });
-  assert.deepEqual(await request(`${three}?from=ada&to=bob&cents=71`), { ok: false, why: 'not enough money' });
+  assert.deepEqual(await request(`${three}?from=ada&to=bob&cents=71`), { ok: false, reason: 'not enough money' });
   assert.deepEqual(await request(`${await start(1)}?account=bob`, 'GET'), { balance: 30 });
   assert.deepEqual(await children.stop([2], 'SIGTERM'), [[0, null]]);
 });

@@ -19,8 +19,8 @@ const CORRECT_SETUP = {
 
 test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
   const reports: SimulationReport[] = [];
-  for (const [seed, replicas] of [3, 3, 3, 3, 5, 1].entries())
-    reports.push(await simulate({ ...CORRECT_SETUP, seed, replicas }));
+  for (const [seed, nodes] of [3, 3, 3, 3, 5, 1].entries())
+    reports.push(await simulate({ ...CORRECT_SETUP, seed, nodes }));
   for (const fault of FAULTS)
     assert.ok(
       reports.some(({ faults }) => fault in faults),

@@ -99,7 +99,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
     await replica.snapshot();
   }
   await replica.close();
-  await using node = await KvNode.open({ dir: fixture.dir('a'), kind: 'engine', ...FAST_OPTIONS });
+  await using node = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
   await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...FAST_OPTIONS });
   let keyPrefixes = '';
   for await (const { key } of rows.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);

@@ -69,7 +69,7 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
   assert.deepEqual(
     [await readErrorCode(fixture, GROUP, 'a'), await readErrorCode(fixture, GROUP, 'z')],
-    [undefined, 'ERAFT_NOT_HERE'],
+    [undefined, 'ERAFT_WRONG_SHARD'],
   );
   await fixture.writeAndApply(putBatch({ b: '1', z: '3' }));
   const [result] = fixture.takeResults();
@@ -88,7 +88,7 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.equal(fixture.storage.stateMachine.keyRange(2), null);
   await fixture.close();
   fixture = await StorageDriver.open({ dir });
-  assert.deepEqual(fixture.storage.tombstones(), [{ group: 2, replica: NODE_ID }]);
+  assert.deepEqual(fixture.storage.tombstones(), [{ group: 2, replicaId: NODE_ID }]);
   assert.equal(fixture.storage.recoveredGroups().length, 1);
   await fixture.close();
 });

@@ -35,8 +35,11 @@ async function runChild(dir: string, scenario: string): Promise<[number | null, 
 test('storage opens with default options, close() is idempotent, and later calls fail with ERAFT_CLOSED', async (t) => {
   const dir = makeTempDir(t);
   const storage = await openStorage({ dir, nodeId: 1, bootstrapId: '', onProgress: () => undefined });
-  assert.deepEqual([storage.identity.blank, storage.identity.replica, storage.recoveredGroups().length], [true, 1, 0]);
-  assert.match(storage.identity.founders, /^[0-9a-f]{32}$/);
+  assert.deepEqual(
+    [storage.identity.uninitialized, storage.identity.nodeId, storage.recoveredGroups().length],
+    [true, 1, 0],
+  );
+  assert.match(storage.identity.bootstrapId, /^[0-9a-f]{32}$/);
   assert.match(storage.identity.uid, /^[0-9a-f]{16}$/);
   const { logBytes } = storage.poll();
   assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
@@ -103,7 +106,7 @@ test('opening fails for the directory of another node or cluster, and for a regu
     goldenError('directory of another cluster', 'ERAFT_DATA_MISMATCH'),
   );
   const withoutBootstrapId = await open(dir);
-  assert.equal(withoutBootstrapId.identity.founders, bootstrapId);
+  assert.equal(withoutBootstrapId.identity.bootstrapId, bootstrapId);
   await withoutBootstrapId.close();
   writeFileSync(join(dir, 'a file'), '');
   await assert.rejects(open(join(dir, 'a file')), errorWithCode('ERAFT_IO', /why: {2}.*\n {2}do: /));

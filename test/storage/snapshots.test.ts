@@ -204,7 +204,7 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   assert.ok(backupInfo.kind === 'snapshot');
   assert.deepEqual(
     [
-      backupInfo.founders,
+      backupInfo.bootstrapId,
       backupInfo.index,
       backupInfo.keys,
       backupInfo.sessions,
@@ -220,9 +220,9 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   await assert.rejects(restoreDataDir(file, conf, options), errorWithCode('ERAFT_CONFIG'));
   const dirInfo = await inspectFiles(dir);
   assert.ok(dirInfo.kind === 'data');
-  assert.deepEqual([dirInfo.backup, dirInfo.replica], [backupInfo.id, 5]);
+  assert.deepEqual([dirInfo.backup, dirInfo.nodeId], [backupInfo.id, 5]);
   assert.ok(
-    ![CLUSTER, options.bootstrapId].includes(dirInfo.founders),
+    ![CLUSTER, options.bootstrapId].includes(dirInfo.bootstrapId),
     'the restored cluster must have a new bootstrap id',
   );
   assert.deepEqual(

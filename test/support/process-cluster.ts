@@ -75,7 +75,7 @@ export class ProcessCluster {
     const cluster = new ProcessCluster(options);
     if (options.faultyDisks) buildFaultLibrary(cluster.#faultLibraryPath);
     for (const id of [1, 2, 3]) {
-      const dir = join(cluster.#rootDir, `replica-${id}`);
+      const dir = join(cluster.#rootDir, `node-${id}`);
       cluster.#nodes.push({
         id,
         dir,
@@ -317,8 +317,8 @@ async function fetchOwnStatus(node: NodeProcess): Promise<NodeStatus | undefined
   const url = `http://127.0.0.1:${node.clientPort}/v1/status`;
   const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
   if (!response?.ok) return undefined;
-  const { replicas } = (await response.json()) as { replicas: NodeStatus[] };
-  return replicas.find((candidate) => candidate.id === node.id);
+  const { nodes } = (await response.json()) as { nodes: NodeStatus[] };
+  return nodes.find((candidate) => candidate.id === node.id);
 }
 
 async function leaderView(node: NodeProcess): Promise<{ id: number; term: number; leader: number }> {

@@ -80,7 +80,7 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
   await once(server.listen(parseHostPort(peers[2])).unref(), 'listening');
   const start = async (refusals: string[]): Promise<Store> => {
     const log: Logger['info'] = (_, fields) => {
-      if (fields?.code === 'ERAFT_TLS' && fields.peer === 2) refusals.push(String(fields.why));
+      if (fields?.code === 'ERAFT_TLS' && fields.peer === 2) refusals.push(String(fields.reason));
     };
     return open({
       id: 1,

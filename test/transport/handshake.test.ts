@@ -32,7 +32,7 @@ function hello(overrides: Partial<PeerHello>): PeerHello {
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
   const rejection = validateHello(localView({}), hello({ knownUid: 'old' }), null);
-  assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_REPLICA_UNKNOWN', 1]);
+  assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_IDENTITY_MISMATCH', 1]);
   assertGolden('emptied replica', rejection?.publicReason ?? '');
   const duplicateId = validateHello(localView({}), hello({ knownUid: 'new', node: 1, uid: 'other' }), null);
   assert.equal(duplicateId?.code, 'ERAFT_CONFIG');

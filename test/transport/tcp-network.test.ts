@@ -96,11 +96,11 @@ const rejections: readonly [name: string, host: RecordingHandler, code: string][
   ['a different node id than the one that was dialled', new RecordingHandler(3), 'ERAFT_CONFIG'],
   ['the id of the local node', new RecordingHandler(1, { uid: uidOf(9) }), 'ERAFT_CONFIG'],
   ['the id and uid of the local node', new RecordingHandler(1), 'ERAFT_CONFIG'],
-  ['a uid that differs from the recorded one', new RecordingHandler(2, { uid: uidOf(9) }), 'ERAFT_REPLICA_UNKNOWN'],
+  ['a uid that differs from the recorded one', new RecordingHandler(2, { uid: uidOf(9) }), 'ERAFT_IDENTITY_MISMATCH'],
   [
     'a different uid on record for the local node',
     new RecordingHandler(2, { knownUid: uidOf(9) }),
-    'ERAFT_REPLICA_UNKNOWN',
+    'ERAFT_IDENTITY_MISMATCH',
   ],
 ];
 for (const [name, handler, code] of rejections) {
@@ -155,14 +155,14 @@ for (const [name, bytes] of invalidInputs) {
     socket.write(bytes);
     await once(socket, 'close');
     assert.ok(
-      !a.handler.events.some((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.source === 'them'),
+      !a.handler.events.some((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.source === 'peer'),
     );
     await closeAll(a, b);
   });
 }
 
 function forgedRejection(): Uint8Array {
-  return encodePeerRefusal({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 1, reason: 'forged' });
+  return encodePeerRefusal({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 1, reason: 'forged' });
 }
 
 test('invalid frames from a dialled peer are counted and logged once, and the node reconnects', async () => {

@@ -47,8 +47,8 @@ test('a rejected connection receives no cluster id or uid, and is closed by the 
   await a.network.start(a.handler);
   const cases = [
     [{ cluster: 'd'.repeat(32) }, 'ERAFT_WRONG_CLUSTER'],
-    [{ uid: uidOf(9) }, 'ERAFT_REPLICA_UNKNOWN'],
-    [{ knownUid: uidOf(9) }, 'ERAFT_REPLICA_UNKNOWN'],
+    [{ uid: uidOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
+    [{ knownUid: uidOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
   ] as const;
   for (const [helloOverrides, code] of cases) {
     const socket = await dial(a.network);
@@ -93,7 +93,7 @@ test('a second process with the same node id is rejected, naming both, until the
   await duplicate.network.start(duplicate.handler);
   duplicate.network.setAddress(1, `127.0.0.1:${a.network.port}`);
   for (const report of await Promise.all(
-    [a, duplicate].map(({ handler }) => handler.waitForPeerError('ERAFT_REPLICA_TWICE')),
+    [a, duplicate].map(({ handler }) => handler.waitForPeerError('ERAFT_DUPLICATE_NODE')),
   )) {
     assert.ok(report.isAuthenticated);
     assert.match(report.reason, /client-2.*client-of-the-copy/);

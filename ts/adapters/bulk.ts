@@ -17,6 +17,7 @@ export async function readEach<T, R>(items: readonly T[], read: (item: T) => Pro
   return results;
 }
 
+/** Runs `write` for each item, and stops after a failure. The error is `not-applied` only if nothing was written. */
 export async function writeEach<T, R>(items: readonly T[], write: (item: T) => Promise<R>): Promise<R[]> {
   const results: R[] = [];
   for (let offset = 0; offset < items.length; offset += CONCURRENT_CALLS) {

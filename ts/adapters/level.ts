@@ -23,7 +23,8 @@ export interface EraftLevelOptions<K, V> extends AbstractDatabaseOptions<K, V> {
 type BatchOperation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array };
 
 const MANIFEST = {
-  encodings: { buffer: true }, // Not `view`: with it, Level would strip the byte order mark when it decodes text.
+  // Not Level's `view` (Uint8Array) encoding, which strips the byte order mark when it decodes text.
+  encodings: { buffer: true },
   permanence: true,
   seek: true,
   has: true,

@@ -13,7 +13,7 @@ type AnyStore = KeyValue<unknown, unknown>;
  */
 export type Source = AnyStore | (() => Promise<AnyStore>);
 
-/** Opens an adapter's store on first use, as a typed handle with the adapter's encodings. */
+/** Opens an adapter's store on first use, and returns it with the adapter's key and value encodings. */
 export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName> {
   readonly #source: Source;
   readonly #encodings: readonly [KeyEncoding, ValueEncoding];

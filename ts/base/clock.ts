@@ -17,7 +17,7 @@ export interface Clock {
 /** Returns a random number in [0, 1). */
 export type Random = () => number;
 
-/** Returns the real clock. `options.keepAlive` sets whether a pending timer keeps the process running. */
+/** Returns the real clock. If `options.keepAlive` is true, a pending timer keeps the process running. */
 export function systemClock(options: { readonly keepAlive: boolean }): Clock {
   return {
     now,

@@ -32,7 +32,7 @@ export const ERRORS = {
   ERAFT_NOT_LEADER: { wire: 1, retryable: true, outcome: 'not-applied' },
   /** No leader or no connection. */
   ERAFT_UNAVAILABLE: { wire: 2, retryable: true, outcome: 'not-applied' },
-  /** Rejected by admission control. */
+  /** The node is too busy, and rejected the request without working on it. */
   ERAFT_OVERLOADED: { wire: 3, retryable: true, outcome: 'not-applied' },
   /** A full disk prevents writes. */
   ERAFT_DISK_FULL: { wire: 4, retryable: true, outcome: 'not-applied' },
@@ -42,26 +42,26 @@ export const ERRORS = {
   ERAFT_READ_TIMEOUT: { wire: 6, retryable: true, outcome: 'none' },
   /** The leader was lost with the write in its log. */
   ERAFT_OUTCOME_UNKNOWN: { wire: 7, retryable: false, outcome: 'unknown' },
-  /** Read the keys before writing again. */
+  /** The server has forgotten the client session that deduplicates retries. Read the keys before writing again. */
   ERAFT_SESSION_EXPIRED: { wire: 8, retryable: false, outcome: 'unknown' },
-  /** An earlier batch of the session is missing. */
+  /** An earlier batch of writes from the same client session has not arrived. */
   ERAFT_SEQUENCE_GAP: { wire: 9, retryable: true, outcome: 'not-applied' },
-  /** A scan's read snapshot was released. */
+  /** The point-in-time view from which a scan reads its pages was released. */
   ERAFT_SNAPSHOT_LOST: { wire: 10, retryable: true, outcome: 'none' },
   /** The caller's AbortSignal fired. */
   ERAFT_ABORTED: { wire: 11, retryable: false, outcome: 'varies' },
   /** The store or client was closed. */
   ERAFT_CLOSED: { wire: 12, retryable: false, outcome: 'varies' },
-  /** Stale route; retried internally. */
-  ERAFT_NOT_HERE: { wire: 13, retryable: true, outcome: 'not-applied' },
-  /** A watch cannot resume at its cursor. */
+  /** The request was sent to a shard that no longer has its keys; retried internally. */
+  ERAFT_WRONG_SHARD: { wire: 13, retryable: true, outcome: 'not-applied' },
+  /** A watch cannot resume, because the changes after its cursor are no longer retained. */
   ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' },
   /** The lock was not acquired in time. */
   ERAFT_LOCK_TAKEN: { wire: 15, retryable: true, outcome: 'not-applied' },
-  /** The abort reason of `Lock.lost`. */
+  /** A held lock was lost. This is the abort reason of the `Lock.lost` signal. */
   ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' },
   /** A cross-shard transaction has locked the key; retried internally. */
-  ERAFT_KEY_LENT: { wire: 19, retryable: true, outcome: 'not-applied' },
+  ERAFT_KEY_LOCKED: { wire: 19, retryable: true, outcome: 'not-applied' },
 
   // ---- Invalid requests
 
@@ -107,10 +107,10 @@ export const ERRORS = {
   /** A permission, path or device error. */
   ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' },
   ERAFT_PORT_IN_USE: { wire: 46, retryable: false, outcome: 'none' },
-  /** An empty data directory under an existing node id. */
-  ERAFT_REPLICA_UNKNOWN: { wire: 47, retryable: false, outcome: 'none' },
+  /** A node has an empty data directory, but the cluster already knows its node id. */
+  ERAFT_IDENTITY_MISMATCH: { wire: 47, retryable: false, outcome: 'none' },
   /** Two processes use the same node id. */
-  ERAFT_REPLICA_TWICE: { wire: 49, retryable: false, outcome: 'none' },
+  ERAFT_DUPLICATE_NODE: { wire: 49, retryable: false, outcome: 'none' },
   /** The node has failed and serves no requests. */
   ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' },
   /** A committed entry cannot be applied, even after a restart. */

@@ -8,8 +8,8 @@ const LABEL_NAMES = ['machine', 'zone'];
 const LABEL_VALUE_PATTERN = /^[\w.:/-]{1,64}$/;
 
 /**
- * Returns a description of the first invalid label, to follow the option's name in a message. Undefined if all are
- * valid.
+ * Returns a description of the first invalid label, or undefined if all are valid. The description completes a sentence
+ * that starts with the option's name, such as "the labels option ...".
  */
 export function validateLabels(labels: Labels): string | undefined {
   for (const [name, value] of Object.entries(labels)) {

@@ -26,13 +26,19 @@ export const LIMITS = {
   batchRangesMax: 16,
   /** The maximum encoded size of a batch. */
   batchBytesMax: 2 * MiB,
-  /** The maximum size of a log entry, which holds the batches that a leader collected in one turn. */
+  /** The maximum size of a log entry, which holds the batches that a leader collected in one event-loop turn. */
   entryBytesMax: 4 * MiB,
-  /** The maximum number of client sessions per shard. Beyond it, the least recently used session is evicted. */
+  /**
+   * The maximum number of client sessions per shard. A session numbers a client's batches, so that a retry is applied
+   * only once. Beyond the limit, the least recently used session is evicted.
+   */
   sessionsMax: 16_384,
   /** The maximum number of unacknowledged batches per session. */
   sessionWindow: 256,
-  /** The maximum size of the result that is stored for a batch. A retry of the batch cannot return a larger result. */
+  /**
+   * The maximum size of the result that a session stores for a batch, to answer a retry. A larger result is not
+   * available to a retry.
+   */
   sessionResultBytesMax: 64 * KiB,
   /** The maximum number of keys that one range deletion removes. Deleting from a larger range requires a limit. */
   deleteRangeKeysMax: 100_000,

@@ -3,13 +3,17 @@ import { EraftError } from './errors.js';
 /** An access token, or a function that returns the current token and is called for each connection. */
 export type TokenSource = string | (() => string);
 
-/** Tokens get no key stretching and failed attempts are not throttled, so the length alone must prevent guessing. */
+/**
+ * The minimum length of the root user's token. Tokens are not hashed with a slow function and failed attempts are not
+ * throttled, so the length alone must prevent guessing.
+ */
 export const ROOT_TOKEN_LENGTH_MIN = 32;
 
 /**
  * Returns `token` if it is a string that is valid in an HTTP header. Error messages never include the token.
  *
- * @throws {@link EraftError} `ERAFT_CONFIG` otherwise.
+ * @param name - The name of the option, for error messages.
+ * @throws {@link EraftError} `ERAFT_CONFIG` if the token is invalid.
  */
 export function validateToken(token: unknown, name: string, lengthMin = 1): string {
   if (typeof token === 'string' && token.length >= lengthMin && /^[!-~]{1,512}$/.test(token)) return token;

@@ -1,7 +1,7 @@
 // Publishes trace events through node:diagnostics_channel. docs/monitoring.md specifies them, and
 // ts/adapters/opentelemetry.ts subscribes to them.
 //
-// A call is traced before it joins a batch, because only then is the caller's async context still active.
+// A call is traced before it is batched with other calls, because only then is the caller's async context still active.
 import { tracingChannel } from 'node:diagnostics_channel';
 import type { Bytes } from './bytes.js';
 
@@ -19,7 +19,7 @@ import type { Bytes } from './bytes.js';
  */
 export interface TracedCall {
   /** The kind of object whose method was called. */
-  readonly source: 'Client' | 'Store' | 'Replica';
+  readonly source: 'Client' | 'Store' | 'ReplicatedStateMachine';
   /** The name of the method. A scan reports one call per page. */
   readonly operation: string;
   /** The key of a single-key call, exactly as it was passed: neither validated nor copied. Otherwise undefined. */
@@ -54,7 +54,8 @@ export interface TracedRequest {
 }
 
 /**
- * Undefined disables tracing, for an internal store that serves many callers at once and so belongs to no single trace.
+ * The `source` that an object reports for its calls. Undefined disables tracing, for an internal store that serves many
+ * callers at once and so belongs to no single trace.
  */
 export type TraceSource = TracedCall['source'] | undefined;
 

@@ -17,11 +17,11 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_SNAPSHOT_LOST: 'restart the scan or the backup',
   ERAFT_ABORTED: 'if the outcome is unknown, read the key before you retry the write',
   ERAFT_CLOSED: 'open a new client or store. If the outcome is unknown, read the key before you retry the write',
-  ERAFT_NOT_HERE: 'retry the request',
+  ERAFT_WRONG_SHARD: 'retry the request',
   ERAFT_HISTORY_LOST: 'start a new watch with the initial option, which first delivers the current keys',
   ERAFT_LOCK_TAKEN: 'use a longer timeout, or retry later',
   ERAFT_LOCK_LOST: 'stop the work that the lock protects, and acquire the lock again',
-  ERAFT_KEY_LENT: 'retry the request',
+  ERAFT_KEY_LOCKED: 'retry the request',
   ERAFT_KEY_EMPTY: 'use a key of 1 to 4096 bytes',
   ERAFT_KEY_TOO_LARGE: 'use a shorter key',
   ERAFT_VALUE_TOO_LARGE: 'split the value across several keys',
@@ -45,9 +45,9 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_DATA_MISSING: 'check the path, and check that its file system is mounted',
   ERAFT_IO: 'fix the I/O problem described in the error message',
   ERAFT_PORT_IN_USE: 'stop the process that uses the port, or choose another port',
-  ERAFT_REPLICA_UNKNOWN:
+  ERAFT_IDENTITY_MISMATCH:
     'put the original data directory back. If it is lost, add the node as a new member: start it with --join, and without --id and --peers',
-  ERAFT_REPLICA_TWICE: 'stop the duplicate process, and delete its copy of the data directory',
+  ERAFT_DUPLICATE_NODE: 'stop the duplicate process, and delete its copy of the data directory',
   ERAFT_FAILED:
     'check the log and the disk of the node, then restart it. If the outcome is unknown, read the key before you retry the write',
   ERAFT_CANNOT_APPLY: 'install the version named in the error message, or report a bug',

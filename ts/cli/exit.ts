@@ -32,8 +32,8 @@ const ENVIRONMENT_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_IO',
   'ERAFT_TLS',
   'ERAFT_PORT_IN_USE',
-  'ERAFT_REPLICA_UNKNOWN',
-  'ERAFT_REPLICA_TWICE',
+  'ERAFT_IDENTITY_MISMATCH',
+  'ERAFT_DUPLICATE_NODE',
 ]);
 
 export function exitCodeOf(error: unknown): ExitCode {

@@ -12,7 +12,7 @@ type LineFormatter = (level: Level, message: string, fields: object | undefined)
 /** Fields that are added to every JSON line. The text format omits them. */
 export interface LogContext {
   /** The node id. Set once the data directory is open. */
-  replica?: number;
+  node?: number;
 }
 
 /** The message that is logged in place of dropped lines. */
@@ -68,7 +68,7 @@ function createJsonFormatter(context: LogContext): LineFormatter {
 /** Replaces control characters, so that untrusted input cannot forge log lines or inject terminal escape sequences. */
 const formatTextLine: LineFormatter = (level, message, fields) => {
   const time = new Date().toISOString().slice(11, 23);
-  const { replica: _, ...otherFields } = serializeFields(fields);
+  const { node: _, ...otherFields } = serializeFields(fields);
   return `${time} ${level.padEnd(5)} ${(message + formatFields(otherFields)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
 };
 

@@ -1,4 +1,6 @@
-// Tracks API calls from their start until their promise is settled, and enforces their timeouts and abort signals.
+// Tracks API calls from their start until their promise is settled, and enforces their timeouts and abort signals. A
+// *turn* is one iteration of the event loop. The `Outcome` of a failed write says whether it is known to be not
+// applied, or may have been applied.
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 
@@ -84,7 +86,7 @@ export class PendingCalls {
     return this.#count;
   }
 
-  /** A lower bound on the deadlines of all pending calls. */
+  /** The time for which the deadline timer is set, which is never later than any pending call's deadline. */
   get earliestDeadline(): number {
     return this.#timerAt;
   }

@@ -1,4 +1,5 @@
-// Sends requests over a transport and matches responses to them by request id.
+// Sends requests over a transport and matches responses to them by request id. Each frame names a Raft group: that of a
+// shard, or the meta group, which stores the cluster's metadata and whose leader the transport prefers to connect to.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/connection-frames.js';
@@ -85,8 +86,8 @@ export class Channel implements TransportEvents {
    * Assigns a request id, writes the frame header and sends the frame. The transport must be up. `handler` may be
    * called before this method returns.
    *
-   * @param neighbour - The `Shard.neighbour` with which the request was routed. It lets any node reject the request if
-   *   the shard has split since. Zero disables the check.
+   * @param neighbor - The group of the next shard in key order, according to the client's shard map. A split changes
+   *   it, so any node can reject a request that was routed with an outdated map. Zero disables the check.
    */
   send(
     frame: Uint8Array,
@@ -175,6 +176,7 @@ export class Channel implements TransportEvents {
         this.#transport.setShardLeader(group, leader);
         return;
       }
+      // A leader id of 0 means that the node knows no leader.
       this.#transport.updateEndpoints(leader.endpoints, leader.id !== 0);
       if (leader.id === 0) this.#transport.reportNoLeader();
       else this.#transport.followLeader(leader);
@@ -183,6 +185,7 @@ export class Channel implements TransportEvents {
     const handler = this.#handlers.get(request);
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
+      // Request id 0 marks an error of the whole connection.
       if (request === 0) throw error;
       this.#handlers.remove(request);
       handler?.onRejected(error);

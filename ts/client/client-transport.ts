@@ -1,14 +1,15 @@
 // The interface between the client and its connection to the cluster. This is the place to start reading ts/client.
 //
 // ts/client implements the KeyValue API over a transport that can disconnect and reconnect at any time. The calls of
-// one event-loop turn are batched into frames at the end of that turn, and responses settle their promises:
+// one turn (one iteration of the event loop) are batched into frames at the end of that turn, and responses settle
+// their promises:
 //
 // 1. typed-handle.ts validates each call.
 // 2. writes/router.ts and reads/router.ts find the shard that has its keys, using the shard map in shard-map.ts.
 // 3. One pipeline per shard (pipeline.ts in both directories) batches, sends and retries the requests.
 // 4. channel.ts matches responses to requests.
 //
-// key-value-client.ts wires these together. client.ts and network/ provide the WebSocket transport, watches/ implements
+// key-value-client.ts wires these together. client.ts and transport/ provide the WebSocket transport, watch/ implements
 // watches, and admin/ implements cluster and user administration.
 //
 // This module must not import consensus, storage or native code, so that `eraft/client` loads on any platform. Clocks
@@ -76,7 +77,10 @@ export interface ClientTransport {
    * @param isComplete - False if the list may lack nodes that the responding node has not contacted since it started.
    */
   updateEndpoints(endpoints: string, isComplete: boolean): void;
-  /** Reports the leader of the meta group. The transport may reconnect to it, which causes `onDown` and then `onUp`. */
+  /**
+   * Reports the leader of the meta group, the Raft group that stores the cluster's metadata. The transport may
+   * reconnect to it, which causes `onDown` and then `onUp`.
+   */
   followLeader(leader: Leader): void;
   /** Reports the leader of a shard. The transport may send that shard's requests directly to it. */
   setShardLeader(group: number, leader: Leader): void;

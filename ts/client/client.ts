@@ -232,6 +232,7 @@ export class Client extends KeyValueClient {
 class ConnectionState {
   readonly events = new EventEmitter();
   state: ClientState = 'connecting';
+  /** The cluster id. Empty until the first handshake. */
   cluster = '';
   lastLeader: { readonly id: number; readonly address: string } | undefined;
   readonly #connectErrors = new Map<string, EraftError>();

@@ -9,7 +9,7 @@ export class InflightLimiter {
   readonly #framesMax: () => number;
   readonly #isShared: () => boolean;
 
-  /** @param isShared - Returns true if more than one group may be sending. */
+  /** @param hasSeveralGroups - Returns true if more than one group may be sending. */
   constructor(framesMax: () => number, isShared: () => boolean) {
     this.#framesMax = framesMax;
     this.#isShared = isShared;
@@ -22,8 +22,8 @@ export class InflightLimiter {
   /**
    * Returns true if a group with this many frames and bytes in flight may send another frame.
    *
-   * With several groups, each must leave as much capacity free as it uses. A group that has lost its quorum and does
-   * not respond therefore cannot block the others.
+   * With several groups, a group may send only while it uses less capacity than is still free. A group that has lost
+   * its quorum and does not respond therefore cannot block the others.
    */
   canSend(frames: number, bytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;

@@ -26,9 +26,12 @@ export interface KeyValueClientOptions {
   readonly transport: ClientTransport;
   /** Reads synchronously from the memory of a node in this process. Absent for a network client. */
   readonly readCached?: ReadCached;
-  /** The source that is reported in trace events. Default: calls are not traced. */
+  /** The class name that is reported in trace events. Default: calls are not traced. */
   readonly source?: TraceSource;
-  /** The clock for turns and retry delays. Its timers must not keep the process alive. */
+  /**
+   * The clock for retry delays and for scheduling work at the end of an event-loop turn. Its timers must not keep the
+   * process alive.
+   */
   readonly clock?: Clock;
   /**
    * The clock for the deadlines of pending calls. It shows the same time as `clock`, but its timers keep the process
@@ -104,7 +107,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * Makes every node take a snapshot and discard the log up to it, and waits until all have finished.
    *
    * @param options.timeoutMs - Applies to each progress request, not to the whole compaction.
-   * @returns One result per node. Its `state` is `made`, `unreachable`, or `failed` with the cause in `problem`.
+   * @returns One result per node. Its `state` is `done`, `unreachable`, or `failed` with the cause in `problem`.
    * @example
    * for (const { state } of await client.compact()) console.log(state);
    */
@@ -113,7 +116,10 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 }
 
-/** Creates and owns the components that all typed handles of one client share, and shuts them down on close. */
+/**
+ * Creates and owns the client's components, and shuts them down on close. The client shares them with all handles that
+ * its `as()` method returns.
+ */
 class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly source: TraceSource;
   readonly channel: Channel;
@@ -128,6 +134,7 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly timeoutMs: number;
   readonly keepAliveClock: Clock;
   readonly random: Random;
+  /** The random source for secrets. If undefined, the operating system's secure generator is used. */
   readonly secretRandom: Random | undefined;
   readonly closeHooks = new Set<() => void>();
   /** The error for new calls, once the client is closed or its transport has ended. */

@@ -1,4 +1,7 @@
 // The public key-value API. `Store` (embedded) and `Client` (over the network) both implement it.
+//
+// Keys are divided into *shards*: contiguous key ranges, each replicated by its own Raft group. A *revision* is a
+// number that grows with each write to a shard.
 import type { Bytes, OwnedBytes } from '../base/bytes.js';
 import type { ClusterStatus } from '../proto/status.js';
 
@@ -19,9 +22,9 @@ export type EncodingName = keyof Encoding;
 
 /** A key with its value and revision. */
 export interface Entry<K, V> {
-  /** The key, in the handle's key encoding. */
+  /** The key, in the encoding that was chosen with {@link KeyValue.as}. Default: bytes. */
   readonly key: K;
-  /** The value, in the handle's value encoding. */
+  /** The value, in the encoding that was chosen with {@link KeyValue.as}. Default: bytes. */
   readonly value: V;
   /**
    * The revision of the write that last changed the key. It increases with every write to the key. Revisions of

@@ -28,8 +28,9 @@ const LOCAL_LIMITS: TransportLimits = {
 };
 
 /**
- * Needs no handshake and does not follow the leader, because the local node forwards requests. It goes down only after
- * a malformed response, or while its service is detached.
+ * The transport of an embedded `Store`. It needs no handshake and does not follow the leader, because the local node
+ * forwards requests. It goes down only after a malformed response, or while its service is detached, which happens when
+ * a data directory that several processes share changes its owner.
  */
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
@@ -38,8 +39,8 @@ export class LocalTransport implements ClientTransport {
   #events: TransportEvents | undefined;
 
   /**
-   * @param sendCapacity - Returns how large a response may be. Default: unlimited, because responses go directly to the
-   *   caller.
+   * @param sendCapacity - Returns how many response bytes the connection can accept now. Default: unlimited, because
+   *   responses go directly to the caller.
    */
   constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
     this.#service = service;

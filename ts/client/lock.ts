@@ -1,7 +1,9 @@
-// The client side of a distributed lock: waits in the queue, renews the lock while it is held, and releases it.
+// The client side of a distributed lock: waits in the queue, renews the lock while it is held, and releases it. A
+// waiter learns that it is next from the shard's change log, the list of recent changes that also serves watches. Locks
+// expire by *log time*, a clock that the leader advances and records in Raft entries.
 //
 // SAFETY: a running holder learns that it has lost the lock before another client can acquire it.
-// Claim:   `lost` aborts less than `ttlMs` after the last confirmed renewal was sent.
+// Claim:   `Lock.lost` aborts less than `ttlMs` after the last confirmed renewal was sent.
 // Why:     the cluster counts `ttlMs` of log time from that renewal's log entry, which was created after the renewal
 //          was sent. Log time never advances faster than the leader's clock.
 // Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
@@ -49,7 +51,7 @@ const LATE_GRANTS_MAX = 3;
 /** The longest timeout of one long-poll request. A request that the client abandons stays on the node until then. */
 const WAIT_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
-/** The fixed fields of the change-log request that waits for a notification that this waiter is next. */
+/** The fixed fields of the long-poll request that returns when the lock is available to this waiter. */
 const GRANT_WATCH = {
   nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.lockAvailable,
@@ -109,7 +111,8 @@ class LockRequest {
 
   /**
    * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
-   * request's place in the queue.
+   * request's place in the queue. The command returns `logEnd` if the lock is taken, and otherwise the token in
+   * `number`.
    */
   async #waitForGrant(request: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     const { clock } = this.#deps;
@@ -150,7 +153,8 @@ class LockRequest {
   }
 
   /**
-   * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `until` is reached.
+   * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
+   * reached. The notification is a change whose key is this request's id.
    */
   async #waitForNotification(position: ChangeLogPosition, until: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
@@ -162,6 +166,7 @@ class LockRequest {
       await fetchChanges(
         this.#deps,
         request,
+        // The request outlives the timer above, so that the timer normally ends the wait.
         Math.min(until + WAIT_MS_MAX / 5, clock.now() + WAIT_MS_MAX),
         waitController.signal,
       );

@@ -116,8 +116,9 @@ export function parseReadMode(options: ReadOptions | undefined): ReadMode {
 }
 
 /**
- * One command of a batch, before it is encoded. In a transaction's header, `parts` counts the conditions and operations
- * that follow. The meaning of `number` depends on `kind`; see proto/command.fbs.
+ * One command of a batch, before it is encoded. `kind` is a `COMMAND` value. A transaction starts with a header
+ * command, whose `parts` counts the conditions and operations that follow. `number` is the numeric argument, such as a
+ * TTL, a revision or an increment; see proto/command.fbs.
  */
 export interface Command {
   readonly kind: number;
@@ -170,6 +171,7 @@ export function operationCommand(operation: Operation): Command {
 }
 
 export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {
+  // `number` holds the amount, so the TTL is sent as a 64-bit value.
   const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
   return createCommand(COMMAND.increment, key, ttl, by);
 }

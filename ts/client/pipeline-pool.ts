@@ -1,7 +1,11 @@
-// Keeps one pipeline for each Raft group that the client uses, and flushes them fairly.
+// Keeps one pipeline for each Raft group that the client uses, and flushes them fairly. A pipeline batches, sends and
+// retries the reads or the writes for its group.
 import type { Shard } from './shard-map.js';
 
-/** The number of idle pipelines to keep. Each costs about 1 KB, and keeping its session saves a round trip. */
+/**
+ * The number of idle pipelines to keep. Each costs about 1 KB, and a kept write pipeline saves the round trip that
+ * registers a session.
+ */
 const IDLE_PIPELINES_MAX = 1_024;
 
 interface Pipeline {
@@ -82,6 +86,7 @@ export class PipelinePool<P extends Pipeline> {
         return;
       }
       pipeline.flush();
+      // With a single group, its pipeline stays active, which saves moving it between the sets at every flush.
       if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle)
         this.#markIdle(pipeline);
       else served++;

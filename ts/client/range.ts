@@ -73,8 +73,8 @@ export function parseRange(options: RangeOptions): Range {
 }
 
 /**
- * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound is above every
- * key.
+ * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound comes from a `gt`
+ * that no key can exceed, and makes the range empty.
  */
 function intersectBounds(
   lowerBounds: readonly (Uint8Array | undefined)[],
@@ -127,6 +127,7 @@ export function rangeAfterKey(range: Range, key: Uint8Array, reverse: boolean): 
   return { first, end: range.end };
 }
 
+/** Returns undefined if `key` is the greatest possible key. */
 function after(key: Uint8Array): Uint8Array | undefined {
   return nextKey(key, LIMITS.keyBytesMax);
 }

@@ -1,8 +1,8 @@
 // The client's cache of the shard map: which Raft group serves which keys.
 //
-// The client starts with a single shard, and fetches the map when a group rejects a request because of a stale route.
-// Shards only split and never merge, so maps from different nodes can be combined, and a known boundary never has to be
-// discarded.
+// The client starts with a single shard, and fetches the map when a group rejects a request because of a *stale route*,
+// which means that a split has moved the keys to another group. Shards only split and never merge, so maps from
+// different nodes can be combined, and a known boundary never has to be discarded.
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
@@ -48,8 +48,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   constructor(deps: PipelineDeps) {
     this.#deps = deps;
-    // Retry quickly: writes are blocked in the meantime, and a node has the new map a turn or two after it rejects a
-    // stale route.
+    // Retry quickly: writes are blocked in the meantime, and a node has the new map almost immediately after it rejects
+    // a stale route.
     this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 2, maxMs: 500 });
   }
 
@@ -70,7 +70,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     const { shards } = this.#map;
     if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
     const last = shardIndexOf(this.#map, range.end);
-    // The end is exclusive, so that shard is outside the range.
+    // The end is exclusive, so a shard that starts exactly there is outside the range.
     const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
     return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
   }
@@ -136,6 +136,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     const { channel, timeoutMs } = this.#deps;
     if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
     this.#isFetching = true;
+    // `send` fills in the request id and the timeout.
     channel.send(encodeShardsRequest(0, 0), FRAME.shards, META_GROUP, timeoutMs, this);
   }
 

@@ -12,17 +12,17 @@ export interface SingleRequestOptions<T> {
   readonly frame: Uint8Array;
   readonly kind: number;
   readonly responseKind: number;
-  /** The target group. Default: the meta group. */
+  /** The target Raft group. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
-  /** See `Channel.send`. */
+  /** The group of the next shard in key order, which lets a node detect an outdated shard map. See `Channel.send`. */
   readonly neighbour?: number;
   /** Describes the request in error messages. */
   readonly description: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
   /**
-   * If set, the request uses a read snapshot and is valid only in this channel generation. After a reconnect it fails
-   * with ERAFT_SNAPSHOT_LOST.
+   * If set, the request reads from a snapshot that exists only on the connection with this `Channel.generation`. After
+   * a reconnect it fails with ERAFT_SNAPSHOT_LOST.
    */
   readonly generation: number | undefined;
   /** An error code that is passed to the caller instead of being retried. */
@@ -118,7 +118,7 @@ export class SingleRequests implements ChannelListener {
     this.#deps = deps;
   }
 
-  /** Sends a request immediately rather than at the end of the turn, because there is nothing to batch. */
+  /** Sends a request immediately rather than at the end of the event-loop turn, because there is nothing to batch. */
   send<T>(options: SingleRequestOptions<T>): Promise<T> {
     let request: SingleRequest<T> | undefined;
     const response = new Promise<T>((resolve, reject) => {

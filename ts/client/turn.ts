@@ -1,9 +1,11 @@
-// Runs a callback at the end of an event-loop turn, so that all calls made during the turn are sent together.
+// Runs a callback at the end of a turn (one iteration of the event loop), so that all calls made during the turn are
+// sent together.
 import type { Clock } from '../base/clock.js';
 
 export class Turn {
   readonly #clock: Clock;
   readonly #onEnd: () => void;
+  /** The cached time, or NaN if the clock has not been read since `scheduleEnd`. */
   #now = Number.NaN;
   #scheduled = false;
 

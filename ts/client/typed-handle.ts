@@ -183,6 +183,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 
+  /** Resolves a `get` from the memory of a node in this process. Returns false if that is not possible. */
   #tryCachedRead(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
     const { cachedReads } = this.#deps;
     const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
@@ -289,8 +290,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const commands = [...conditions, ...operations.map(operationCommand)];
       if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
       const keys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
-      // The header counts in 16 bits. Clamping is safe, because a larger transaction is rejected for having too many
-      // commands.
+      // The transaction header stores the count in 16 bits. Clamping is safe, because a larger transaction is rejected
+      // for having too many commands.
       this.#write(
         resolve,
         reject,
@@ -304,7 +305,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   /**
    * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
-   * `ReplicatedStateMachine` uses this to append to its journal.
+   * `ReplicatedStateMachine` uses this to store an application's commands in order.
    */
   protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) =>
@@ -334,6 +335,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
   }
 
+  /** Submits a write. `keys` are the keys of the entries in its result, in the caller's encoding. */
   #write(
     resolve: Resolve,
     reject: Reject,

@@ -8,7 +8,7 @@ import { ActionButton, removeNodeAction, type StartAction, transferLeadershipAct
 import { TableHead } from './components.js';
 
 const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undefined>> = {
-  Shards: ({ shardsHeld, shardsLed }) => `${shardsHeld}, leads ${shardsLed}`,
+  Shards: ({ shardReplicas, shardsLed }) => `${shardReplicas}, leads ${shardsLed}`,
   Log: ({ logBytes }) => formatBytes(logBytes),
   Store: ({ storeBytes }) => formatBytes(storeBytes),
   'Disk sync': ({ vitals }) => vitals && formatDuration(vitals.syncMs),

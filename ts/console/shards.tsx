@@ -27,8 +27,8 @@ const REPLICA_ROLE_LABELS = {
   unavailable: 'is unavailable',
 };
 const STATE_BADGES = {
-  well: ['available', 'ok'],
-  exposed: ['replica missing', 'warning'],
+  healthy: ['available', 'ok'],
+  degraded: ['replica missing', 'warning'],
   leaderless: ['no leader', 'critical'],
   down: ['no quorum', 'critical'],
 } as const;
@@ -37,7 +37,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
   const [requestedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
-  const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'well' || learners.length > 0);
+  const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0);
   const page = requestedPage * SHARDS_PER_PAGE < listed.length ? requestedPage : 0;
   const startShardAction = status.shards && startAction;
   const count = status.shardCount ?? 1;

@@ -10,7 +10,7 @@ export const checkAddresses: Check = function* (input) {
   if (reachableNodes.length === 0 && probes.some(({ isTlsFailure }) => isTlsFailure)) return undefined; // reported by certificates.ts
   if (reachableNodes.length === 0) {
     yield {
-      code: 'no-answer',
+      code: 'no-response',
       severity: 'critical',
       summary: 'no node responds',
       explanation: `${probes.map(({ address, failure }) => `${address}: ${failure}`).join('; ')}.`,
@@ -22,7 +22,7 @@ export const checkAddresses: Check = function* (input) {
   yield* checkEndpoints(input);
   yield* checkAdvertisedAddresses(input);
   // Nodes with an identity mismatch are reported by groups.ts.
-  const ids = idsOf(reachableNodes.filter(({ role }) => role !== 'unknown'));
+  const ids = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
   const links = reachableNodes
     .filter(({ id }) => ids.includes(id))
     .flatMap(({ id: from, peers = [] }) =>
@@ -67,7 +67,7 @@ function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
       };
     } else if (failure !== undefined && !status.nodes.some((node) => node.address === address)) {
       yield {
-        code: 'endpoint-silent',
+        code: 'endpoint-unreachable',
         severity: 'note',
         summary: `${address} does not respond`,
         explanation: `${failure}. No node of the cluster advertises this address.`,

@@ -37,7 +37,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
     if (remainingMs < EXPIRY_WARNING_MS) yield expiryFinding(id, remainingMs, expiresAt);
     if (problem === undefined) continue;
     yield {
-      code: 'certificate-not-taken',
+      code: 'certificate-reload-failed',
       severity: 'warning',
       summary: `node ${id} cannot reload its certificate files`,
       explanation: `${problem}. The node still uses the previous certificate, but would fail to restart.`,

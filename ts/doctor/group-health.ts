@@ -6,8 +6,8 @@ import { idsOf } from './finding.js';
 export interface GroupHealth extends ShardStatus {
   /** The group's voters that are unreachable or not participating. */
   readonly missing: readonly number[];
-  /** `down`: no quorum. `leaderless`: a quorum but no leader. `exposed`: serving, but some voters are missing. */
-  readonly state: 'down' | 'leaderless' | 'exposed' | 'well';
+  /** `down`: no quorum. `leaderless`: a quorum but no leader. `degraded`: serving, but some voters are missing. */
+  readonly state: 'down' | 'leaderless' | 'degraded' | 'healthy';
   readonly lags: readonly FollowerLag[];
 }
 
@@ -28,7 +28,7 @@ export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; s
     const isDown = 2 * missing.length >= shard.nodes.length;
     // The reported leader may be stale: it is still listed for a while after it has failed.
     const leader = isDown || !active.has(shard.leader ?? 0) ? null : shard.leader;
-    const stateWithLeader = missing.length > 0 ? 'exposed' : 'well';
+    const stateWithLeader = missing.length > 0 ? 'degraded' : 'healthy';
     const stateWithoutLeader = isDown ? 'down' : 'leaderless';
     const state = leader === null ? stateWithoutLeader : stateWithLeader;
     return { ...shard, leader, missing, state, lags: lags.filter((lag) => lag.shard === shard.id) };

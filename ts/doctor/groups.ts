@@ -56,7 +56,7 @@ function noQuorumFinding({ nodes: voters, missing }: GroupHealth, isSharded: boo
     ? 'membership and shards cannot be changed. Shards that still have their own quorum keep serving, unless access control is enabled.'
     : 'writes fail, and only stale reads are served.';
   return {
-    code: 'no-majority',
+    code: 'no-quorum',
     severity: 'critical',
     summary: `no quorum: ${missing.length} of ${formatCount(voters.length, 'voting node')} missing`,
     explanation: `until ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voting nodes can reach each other, ${effect}`,
@@ -141,7 +141,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   const refused = peerReports.find((peer) => peer.refused !== undefined)?.refused;
   if (refused !== undefined) {
     return {
-      code: 'node-refused',
+      code: 'node-rejected',
       severity: 'warning',
       summary: `connections between node ${id} and the other nodes are rejected`,
       explanation: `${refused}.`,
@@ -151,7 +151,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   const reason =
     peerReports.find((peer) => peer.unreachable !== undefined)?.unreachable ?? 'no response within one second';
   const quorumAtRisk =
-    metaGroup.state === 'exposed' &&
+    metaGroup.state === 'degraded' &&
     metaGroup.missing.includes(id) &&
     2 * (metaGroup.missing.length + 1) >= metaGroup.nodes.length;
   const certificateHint = reachableNodes.some(({ tls }) => tls)
@@ -159,7 +159,7 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
     : '';
   const replaceAdvice = ` If it is permanently lost, start a new node with \`--join\`${certificateHint}, then run \`eraft node replace ${id} NEW\`.`;
   return {
-    code: 'node-away',
+    code: 'node-unreachable',
     severity: 'warning',
     summary: `node ${id} is unreachable`,
     explanation: `${reason}.${quorumAtRisk ? ' If one more voting node fails, the cluster loses its quorum.' : ''}`,
@@ -169,21 +169,22 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
 
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
-  unknown: 'Put the original data directory of the node back, or start it with an empty directory and `--join`.',
+  identityMismatch:
+    'Put the original data directory of the node back, or start it with an empty directory and `--join`.',
   removed: 'Stop the node and delete its data directory.',
-  blank:
+  uninitialized:
     'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',
 };
 
 function isUnhealthy(node: NodeStatus, isFormed: boolean): boolean {
   if (node.problem !== undefined && node.vitals?.receiving !== true) return true;
-  return node.role === 'blank' ? isFormed : !isParticipating(node);
+  return node.role === 'uninitialized' ? isFormed : !isParticipating(node);
 }
 
 function unhealthyNodeFinding(node: NodeStatus): Finding {
   const { id, role, problem = `its role is "${role}"` } = node;
   return {
-    code: 'node-troubled',
+    code: 'node-unhealthy',
     severity: 'warning',
     summary: `node ${id} ${isParticipating(node) ? 'reports a problem' : 'is not participating in the cluster'}`,
     explanation: `${problem}.`,

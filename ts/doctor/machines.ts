@@ -82,7 +82,7 @@ export const checkClocks: Check = function* ({ nodesWithVitals }) {
     const skewMs = clockAheadMs - median;
     if (Math.abs(skewMs) <= CLOCK_SKEW_MS_MAX) continue;
     yield {
-      code: 'clock-off',
+      code: 'clock-skew',
       severity: 'warning',
       summary: `the clock of node ${id} is ${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
       explanation:
@@ -106,7 +106,7 @@ export const checkOpenFiles: Check = function* ({ nodesWithVitals }) {
   for (const { id, open, max } of fileUsage) {
     if (open > max * FILE_USAGE_RATIO_MAX) {
       yield {
-        code: 'files-used-up',
+        code: 'file-limit-near',
         severity: 'warning',
         summary: `node ${id} uses ${open} of its ${max} file descriptors`,
         explanation: 'new client connections are rejected when the node nears the limit.',

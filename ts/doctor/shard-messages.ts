@@ -8,7 +8,7 @@ function formatOverLimit(dimension: keyof SplitLimits, limit: number): string {
 }
 
 export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {
-  return `from ${from === 1 ? 'the whole store' : from} ${by === 'hand' ? 'manually' : `by ${by} (${formatOverLimit(by, limit)})`}`;
+  return `from ${from === 1 ? 'the whole store' : from} ${by === 'manual' ? 'manually' : `by ${by} (${formatOverLimit(by, limit)})`}`;
 }
 
 export function formatSplitLimits({ size, load }: SplitLimits): string {

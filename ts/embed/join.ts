@@ -1,4 +1,5 @@
-// Sends the request with which a new node joins a running cluster.
+// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `uid`, the random
+// id of its data directory.
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/transport/endpoints.js';
@@ -90,7 +91,8 @@ async function joinViaClientPort(
 }
 
 /**
- * Returns true if the node has a loopback address and is not yet a member, so that all members must be on this machine.
+ * Returns true if a new node has a loopback address, so that all members must be on this machine. `isRetry` is set for
+ * a node that has joined before.
  */
 function requiresSameMachine({ address, isRetry = false }: JoinRequest): boolean {
   return !isRetry && isLoopbackAddress(address);
@@ -109,10 +111,10 @@ async function joinViaPeerPort(
 ): Promise<MembersReply | null> {
   if (!requiresSameMachine(joinRequest) || !(await isRemote(address)))
     return await sendPeerJoinRequest(address, joinRequest, tls, token);
-  // A loopback node must not join this remote one. Send a rejoin request, which never adds a member, to find out
-  // whether `address` is an eraft node at all.
+  // A node with a loopback address must not join this remote node. Send the request with `isRetry`, which never adds a
+  // member, to find out whether `address` is an eraft node at all.
   return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
-    const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_REPLICA_UNKNOWN';
+    const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_IDENTITY_MISMATCH';
     throw isUnknownNode ? new LoopbackJoinError(joinRequest.address, address) : error;
   });
 }
@@ -125,6 +127,7 @@ async function sendPeerJoinRequest(
   token?: string,
 ): Promise<MembersReply | null> {
   const frame = encodeMembersRequest({ type: 'join', ...joinRequest }, token);
+  // The request id is 1, because this is the only request on its connection.
   writeFrameHeader(frame, 0, FRAME.members, META_GROUP, 1, JOIN_TIMEOUT_MS);
   const response = await sendJoinRequest(address, frame, JOIN_TIMEOUT_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;

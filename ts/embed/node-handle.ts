@@ -1,5 +1,5 @@
-// A Store's handle on its node. The node runs either in this process, or in the owner of a shared directory
-// (shared/shared-directory.ts).
+// A Store's handle on its node. The node normally runs in this process. If several processes share the data directory,
+// it runs in one of them, the *owner* (shared/shared-directory.ts).
 import { EventEmitter } from 'node:events';
 import { LocalTransport } from '../client/local-transport.js';
 import type { KvNode, KvNodeEvents } from '../kv/kv-node.js';
@@ -7,6 +7,7 @@ import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 
 export interface NodeHandleEvents extends KvNodeEvents {
+  /** This process has become the owner of a shared directory, and now runs `node`. */
   takeover: [node: KvNode];
 }
 

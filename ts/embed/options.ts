@@ -49,7 +49,10 @@ export interface NodeOptions {
    * docs/encryption.md.
    */
   readonly tls?: TlsOptions | undefined;
-  /** Allows listening on an unprotected address other than loopback. Also the default for `serve`. Default: false. */
+  /**
+   * Allows listening on an address other than loopback without the protection that is otherwise required; see
+   * docs/security.md. Also the default for `serve`. Default: false.
+   */
   readonly insecure?: boolean | undefined;
   /**
    * The address that other nodes give to clients for this node, as `host:port`. Default: the address on which `serve`

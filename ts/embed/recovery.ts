@@ -1,4 +1,6 @@
-// Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently.
+// Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently, like
+// etcd's `--force-new-cluster`. The cluster's membership is read from the log of the meta group, the Raft group that
+// stores cluster metadata.
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
 import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
@@ -42,7 +44,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   try {
     const group = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
     if (group === undefined) throw noDataError(dir);
-    const log = survivingLogOf(group, storage.snapshots.latest(META_GROUP), storage.identity.replica);
+    const log = survivingLogOf(group, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
     const surviving = findSurvivingShards(storage);
     if (log.lastIndex === 0 || surviving.shards.length === 0) throw noDataError(dir);
     const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
@@ -71,7 +73,10 @@ async function completeDirectorySwap(dir: string): Promise<void> {
   }
 }
 
-/** Writes the new cluster's data. Returns the directory in which the old data is kept. */
+/**
+ * Writes the new cluster's data under a new directory id (`uid`). Returns the directory in which the old data is kept.
+ * `token` identifies the open storage engine.
+ */
 function createNewCluster(
   { token, identity }: Storage,
   dir: string,
@@ -79,7 +84,7 @@ function createNewCluster(
   snapshots: readonly string[],
 ): Promise<string> {
   const uid = randomBytes(8).toString('hex');
-  return recoverDataDir(token, snapshots, encodeGroupConf(singleNodeConf(conf, identity.replica, uid)), { dir, uid });
+  return recoverDataDir(token, snapshots, encodeGroupConf(singleNodeConf(conf, identity.nodeId, uid)), { dir, uid });
 }
 
 /**
@@ -102,6 +107,7 @@ function singleNodeConf(
   };
 }
 
+/** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
   const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
   try {

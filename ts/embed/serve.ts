@@ -70,13 +70,17 @@ export interface ServeDefaults {
   readonly advertise: string | undefined;
   readonly logger: Logger;
   readonly shared: boolean;
+  /** The security options that decide whether an address other than loopback is allowed. */
   readonly protection: Protection;
 }
 
 const RETRY_MS = 100;
 const loadServer = () => import('../server/server.js');
 
-/** The server of a Store. With a shared directory, it listens only while this process is the owner. */
+/**
+ * The server of a Store. If several processes share the data directory, it listens only while this process is the
+ * owner, the one that runs the node.
+ */
 export class EmbeddedServer implements ServerHandle {
   address: string;
   redisAddress: string | undefined;

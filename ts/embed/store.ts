@@ -1,8 +1,8 @@
 // ts/embed runs a node inside the application's process, behind the same KeyValue interface as a network client. A
 // Store sends its requests over an in-process transport to the node's key-value service.
 //
-// It may import ts/server, ts/kv, ts/client and lower layers. After this file, read node-handle.ts (where the node runs),
-// serve.ts (serving other processes) and shared/shared-directory.ts (several processes on one directory).
+// It may import ts/server, ts/kv, ts/client and lower layers. After this file, read node-handle.ts (where the node
+// runs), serve.ts (serving other processes) and shared/shared-directory.ts (several processes on one directory).
 import { EventEmitter } from 'node:events';
 import { assertBytes, type Bytes, byteLength, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';

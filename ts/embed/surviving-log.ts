@@ -1,7 +1,10 @@
 import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-conf.js';
 import type { GroupRecovery, Snapshot } from '../storage/index.js';
 
-/** The end of one group's log in a data directory, as input to unsafe recovery. */
+/**
+ * The end of one Raft group's log in a data directory. It is input to unsafe recovery (recovery.ts), which creates a
+ * new cluster from one node's data.
+ */
 export interface SurvivingLog {
   readonly lastTerm: number;
   /** Zero if the directory has no data for the group. */
@@ -17,7 +20,9 @@ export interface SurvivingLog {
 
 export function survivingLogOf(group: GroupRecovery, pendingSnapshot: Snapshot | null, nodeId: number): SurvivingLog {
   const { lastIndex, confRecords } = group;
+  // The last element of `termRuns` is the term of the last log entry.
   const lastTerm = group.termRuns.at(-1) ?? group.compactedTerm;
+  // Compare the terms first, and then the indexes.
   const isSnapshotNewer =
     pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
   const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? group.conf);

@@ -1,3 +1,5 @@
+// Lists the shards in a surviving node's data directory for unsafe recovery (recovery.ts), and finds keys that are
+// missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/format-key.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
@@ -47,7 +49,8 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
   const localShards = listLocalShards(storage).sort(
     (a, b) => Buffer.compare(a.descriptor.start, b.descriptor.start) || a.id - b.id,
   );
-  const nodeId = storage.identity.replica;
+  const nodeId = storage.identity.nodeId;
+  // `replicaOnNode` returns 0 if the configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const shards = localShards.map(({ id, descriptor: { start, end }, log: { lastTerm, lastIndex } }) => ({
     ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
@@ -71,11 +74,12 @@ function listLocalShards(storage: Storage): LocalShard[] {
   for (const group of storage.recoveredGroups()) {
     const id = group.group;
     const pendingSnapshot = storage.snapshots.latest(id);
-    const log = survivingLogOf(group, pendingSnapshot, storage.identity.replica);
-    // Without an applied descriptor, the meta group's data may still be entirely in its log.
+    const log = survivingLogOf(group, pendingSnapshot, storage.identity.nodeId);
+    // If no key range has been applied yet, the meta group's data may still be entirely in its log.
     const installed = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
     const descriptor =
       log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : installed;
+    // Skip a group that holds only cluster metadata.
     if (descriptor !== null && !descriptor.system) localShards.push({ id, descriptor, log });
   }
   return localShards;

@@ -1,3 +1,5 @@
+// Inspects a surviving node's data directory before unsafe recovery (recovery.ts) creates a new cluster from it. Roles
+// and log positions are those of the meta group, the Raft group that stores the cluster's membership.
 import { readdir, stat, utimes } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { join } from 'node:path';
@@ -59,8 +61,9 @@ export async function inspectSurvivor(
   lastWritten: Date | null,
 ): Promise<Survivor> {
   const { identity, stateMachine } = storage;
-  const id = identity.replica;
+  const id = identity.nodeId;
   const self = conf.members.get(id);
+  // A different directory id (`uid`) means that another data directory has taken over this node id.
   const isRemoved = self === undefined || (self.uid !== null && self.uid !== identity.uid);
   const role = isRemoved ? 'removed' : roleOf(self);
   const peers = await Promise.all(

@@ -3,30 +3,30 @@ import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 
 /**
- * The first half of a replicated state machine's bootstrap id. It lets a node derive the cluster kind from any data
- * directory or peer handshake.
+ * The first half of the bootstrap id of a cluster that runs a custom state machine instead of the key-value store. It
+ * lets a node derive the cluster kind from any data directory or peer handshake.
  */
 const STATE_MACHINE_PREFIX = Buffer.from('machine:').toString('hex');
 
 /** Descriptions of the cluster kinds, for error messages. */
 export const CLUSTER_KIND_NAMES: Readonly<Record<ClusterKind, string>> = {
   store: 'a key-value store (Store.open, eraft serve)',
-  engine: 'a custom state machine (ReplicatedStateMachine.open)',
+  stateMachine: 'a custom state machine (ReplicatedStateMachine.open)',
 };
 
 export function clusterKindOf(bootstrapId: string): ClusterKind {
-  return bootstrapId.startsWith(STATE_MACHINE_PREFIX) ? 'engine' : 'store';
+  return bootstrapId.startsWith(STATE_MACHINE_PREFIX) ? 'stateMachine' : 'store';
 }
 
 /**
  * Returns the bootstrap id: 32 hex digits of a hash of the cluster name and the node ids of the initial cluster. Only
- * nodes with the same bootstrap id can form a cluster.
+ * nodes with the same bootstrap id can form a cluster, as with etcd's initial cluster token.
  *
- * Addresses are not hashed, because they may change. A node that meets a foreign cluster with the same node ids is
- * detected by its directory id.
+ * Addresses are not hashed, because they may change. Two clusters with the same name and node ids are distinguished
+ * later, by the random ids of their data directories.
  */
 export function computeBootstrapId(name: string, ids: readonly ReplicaId[], kind: ClusterKind = 'store'): string {
   const members = [...ids].sort((a, b) => a - b).join(',');
   const hash = createHash('sha256').update(`eraft cluster\n${name}\n${members}`).digest('hex');
-  return (kind === 'engine' ? STATE_MACHINE_PREFIX + hash : hash).slice(0, 32);
+  return (kind === 'stateMachine' ? STATE_MACHINE_PREFIX + hash : hash).slice(0, 32);
 }

@@ -10,7 +10,7 @@ import type { PendingRequest } from './pending-request.js';
 import type { Requester } from './requester.js';
 import type { Counters } from './status/metrics.js';
 
-/** The dependencies that the components of the service share. */
+/** The dependencies that the components of the key-value service (service.ts) share. */
 export interface KvContext {
   readonly multiRaft: MultiRaft<PendingRequest>;
   readonly log: LogStore;

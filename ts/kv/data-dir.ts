@@ -1,3 +1,5 @@
+// Opens a node's data directory, joins a running cluster if that is requested, and checks that the node can run with
+// the directory's contents.
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type Build, type BuildInfo, checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
@@ -10,7 +12,7 @@ import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
 
 /** A node's request to join a cluster. */
 export interface JoinRequest extends BuildInfo {
-  /** The directory id, as 16 hex digits. */
+  /** The data directory's random id, as 16 hex digits. */
   readonly uid: string;
   /** The node's peer address, as `host:port`. */
   readonly address: string;
@@ -55,8 +57,8 @@ interface OpenedDataDir {
 /**
  * Opens a data directory. If `join` is set and the directory does not belong to a cluster yet, the node joins first.
  *
- * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level of the directory or the
- *   cluster. Errors from `open` and `join` are passed on.
+ * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level (the cluster version, in
+ *   etcd's terms) of the directory or the cluster. Errors from `open` and `join` are passed on.
  */
 export async function openDataDir(dataDir: DataDirOptions): Promise<OpenedDataDir> {
   const opened = await openOrJoin(dataDir);
@@ -70,13 +72,13 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
-  const { replica } = storage.identity;
+  const { nodeId } = storage.identity;
   const [group] = groups;
   const saved = group?.confRecords.at(-1)?.conf ?? group?.conf;
   const conf = saved === undefined ? null : decodeGroupConf(saved);
-  const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== replica);
+  const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== nodeId);
   if (voters.length > 0 && peerCount === 0 && address === '') {
-    const ownAddress = conf?.members.get(replica)?.address || 'host:port';
+    const ownAddress = conf?.members.get(nodeId)?.address || 'host:port';
     const reason = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
     return new EraftError(
       'ERAFT_CONFIG',
@@ -94,7 +96,7 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
           'there is no other voter that could repair it',
           `Node ${learners.join(', ')} has a copy: continue with its data directory (eraft recover), or with the data that remains here`,
         ];
-  const problem = `the log of node ${replica} is corrupt: ${corruption.description}, and ${reason}`;
+  const problem = `the log of node ${nodeId} is corrupt: ${corruption.description}, and ${reason}`;
   return new EraftError('ERAFT_DATA_DAMAGED', `${problem}. ${advice} (eraft recover --force)`);
 }
 
@@ -138,8 +140,8 @@ async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedD
 }
 
 /**
- * Handles an identity mismatch on open. After a membership change the identity in the directory is authoritative, so
- * the options may list the current members, or none.
+ * Opens a directory whose stored node id or bootstrap id differs from the options. After a membership change the stored
+ * values are authoritative, so the options may list the current members, or none.
  *
  * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
  */
@@ -147,8 +149,8 @@ async function openWithStoredIdentity(dataDir: Omit<DataDirOptions, 'join'>, mis
   if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
   const { id, peerCount } = dataDir;
   const storage = await openExisting(dataDir);
-  const { replica } = storage.identity;
-  const idMatches = id === replica || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
+  const { nodeId } = storage.identity;
+  const idMatches = id === nodeId || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
   if (idMatches && storage.recoveredGroups().some(({ conf }) => hasMembershipChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
@@ -157,7 +159,7 @@ async function openWithStoredIdentity(dataDir: Omit<DataDirOptions, 'join'>, mis
 /** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
 async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
   const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
-  const [actualKind, expectedKind] = [clusterKindOf(storage.identity.founders), clusterKindOf(bootstrapId)];
+  const [actualKind, expectedKind] = [clusterKindOf(storage.identity.bootstrapId), clusterKindOf(bootstrapId)];
   if (actualKind === expectedKind) return storage;
   await storage.close();
   const reason = `it belongs to ${CLUSTER_KIND_NAMES[actualKind]}, not to ${CLUSTER_KIND_NAMES[expectedKind]}`;
@@ -177,7 +179,7 @@ async function resumeJoin(
   join: NonNullable<DataDirOptions['join']>,
   request: Omit<JoinRequest, 'uid'>,
 ): Promise<JoinResult | undefined> {
-  const { uid, replica } = storage.identity;
+  const { uid, nodeId } = storage.identity;
   const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
   if (confs.some(hasMembershipChanged)) return undefined;
   if (confs.length > 0) {
@@ -188,9 +190,9 @@ async function resumeJoin(
     );
   }
   const joined = await join({ uid, ...request, isRetry: true }).catch((error: unknown) => {
-    if (!EraftError.is(error) || error.code !== 'ERAFT_REPLICA_UNKNOWN') throw error;
+    if (!EraftError.is(error) || error.code !== 'ERAFT_IDENTITY_MISMATCH') throw error;
   });
-  if (joined?.id === replica) return joined;
-  const reason = `the data directory belongs to node ${replica}, which is not a member of the cluster`;
+  if (joined?.id === nodeId) return joined;
+  const reason = `the data directory belongs to node ${nodeId}, which is not a member of the cluster`;
   throw new EraftError('ERAFT_DATA_MISMATCH', `${reason}. Delete the directory, and start again with --join`);
 }

@@ -6,8 +6,8 @@ import type { KvContext } from './context.js';
 import type { PendingRequest } from './pending-request.js';
 
 /**
- * While any key has a TTL, log time is written at least this often. This bounds the time that is lost when a leader
- * fails.
+ * While any key has a TTL, log time (see `KeyExpiry`) is written at least this often. A new leader continues from the
+ * last written time, so this bounds how much a leader failure extends TTLs.
  */
 const TIME_WRITE_INTERVAL_MS = 10_000;
 /** The delay between two expiry passes. */
@@ -25,8 +25,9 @@ export function logTimeFrame(group: number): Uint8Array {
 }
 
 /**
- * Expires keys with a TTL, on a group's leader. Keys expire by log time, so the leader must advance it even when there
- * are no writes.
+ * Expires keys with a TTL, on a group's leader. Keys expire by log time, a clock that the leader stamps on each log
+ * entry so that all replicas agree on it. The leader must therefore append entries to advance it even when there are no
+ * writes.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
  * then finds those keys on a read thread and deletes them, a few hundred per entry and one entry at a time. After each
@@ -56,7 +57,9 @@ export class KeyExpiry {
     this.#replica = replica;
   }
 
-  /** Called in each turn of the replica. */
+  /**
+   * Called in each event-loop turn in which the replica is active. Continues the current pass, or schedules the next.
+   */
   onApplied(): void {
     const { applier, id, isEstablishedLeader } = this.#replica;
     const { applied, target } = applier;
@@ -76,7 +79,7 @@ export class KeyExpiry {
     if (this.#nextExpiryAt === NEVER) return false;
     if (this.#passCutoff === null && this.#nextExpiryAt <= this.#replica.logTime.now) this.#schedule();
     const now = this.#context.clock.now();
-    // A write barrier delays the log time write, but only briefly.
+    // A cross-shard snapshot has paused proposals. That delays the log time write, but only briefly.
     if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now)
       this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
     return now < this.#delayReadsUntil;
@@ -164,6 +167,7 @@ export class KeyExpiry {
     stateMachine.findExpired(id, tag);
   }
 
+  /** Returns whether no key is left that was due when the pass started, or this replica no longer leads. */
   #isPassDone(): boolean {
     const { isEstablishedLeader, isStopped, id } = this.#replica;
     if (!isEstablishedLeader || isStopped) return true;

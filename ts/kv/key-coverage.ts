@@ -3,7 +3,10 @@ import { decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { GroupRange } from '../storage/index.js';
 
-/** Returns whether a shard with this descriptor contains all keys of a request. */
+/**
+ * Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. An
+ * empty `end` means unbounded, and a `system` range holds only cluster metadata and no user keys.
+ */
 export type CoversKeys = (descriptor: GroupRange) => boolean;
 
 /**

@@ -36,7 +36,11 @@ const INFLIGHT_BATCHES_MAX = 256;
 const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 
 /**
- * A key-value node. Owns the storage engine, the peer network, `MultiRaft` and the service, from recovery to shutdown.
+ * A key-value node. Owns the storage engine, the peer network, the Raft groups (`MultiRaft`) and the request handling
+ * (`KvService`), from recovery to shutdown.
+ *
+ * Every node has a replica of the meta group, the Raft group that stores the cluster's metadata. The node's role, term
+ * and leader in events and metrics are those of that group.
  */
 export class KvNode {
   readonly id: ReplicaId;
@@ -92,8 +96,8 @@ export class KvNode {
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
     const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
     try {
-      const id = storage.identity.replica;
-      if (joined !== undefined) logger.info('joined the cluster', { replica: id });
+      const id = storage.identity.nodeId;
+      if (joined !== undefined) logger.info('joined the cluster', { node: id });
       else if (options.join !== undefined)
         logger.info('ignoring the join option: the data directory already belongs to a cluster');
       const network = settings.network(id);
@@ -139,12 +143,12 @@ export class KvNode {
         certificates,
         nodeId: id,
         users: settings.users,
-        bootstrapId: storage.identity.founders,
+        bootstrapId: storage.identity.bootstrapId,
         version: build.version,
         vitals,
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
-        readSnapshotsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
-        readSnapshotIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
+        readSnapshotsMax: options.storage?.readSnapshotsMax ?? STORAGE_DEFAULTS.readSnapshotsMax,
+        readSnapshotIdleMs: options.storage?.readSnapshotIdleMs ?? STORAGE_DEFAULTS.readSnapshotIdleMs,
         inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
         onRoleChange: (role, term) => emitSafely(events, 'state', role, term),
         onFailed: (error) => emitSafely(events, 'failed', error),
@@ -199,20 +203,20 @@ export class KvNode {
   }
 
   /**
-   * Makes the meta group apply committed entries immediately. Calls `onApplied`, in the same turn, whenever stale reads
-   * can see new data.
+   * Makes the meta group apply committed entries immediately, instead of batching them. Calls `onApplied` whenever
+   * stale reads can see new data.
    */
   applyEagerly(onApplied: () => void): void {
     let notifiedIndex = -1;
-    this.#multiRaft.group.appliedObserver = (applied) => {
+    this.#multiRaft.metaGroup.appliedObserver = (applied) => {
       if (applied !== notifiedIndex) onApplied();
       notifiedIndex = applied;
     };
   }
 
   metrics(): MetricsSnapshot {
-    const { entryCounts, groups } = this.#multiRaft;
-    const { raft, applier } = this.#multiRaft.group;
+    const { entryCounts, replicas: groups } = this.#multiRaft;
+    const { raft, applier } = this.#multiRaft.metaGroup;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
@@ -225,7 +229,7 @@ export class KvNode {
       lastIndex: raft.lastIndex,
       revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
       ...(isDown
-        ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 }
+        ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
         (replica) => replica.id !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
@@ -270,7 +274,8 @@ export class KvNode {
    * Fails pending requests with ERAFT_CLOSED and their outcome (not applied or unknown), then closes peer connections
    * and storage. Idempotent.
    *
-   * @param handOver - Whether to transfer leadership first, which takes at most two election timeouts. Default: true.
+   * @param options.transferLeadership - Whether to transfer leadership first, which takes at most two election
+   *   timeouts. Default: true.
    */
   close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
     this.#closing ??= this.#close(transferLeadership);
@@ -292,6 +297,7 @@ export class KvNode {
   }
 }
 
+/** @param inDoubt - True if the request may have been applied. */
 function closedError(inDoubt: boolean): EraftError {
   return new EraftError('ERAFT_CLOSED', 'the node is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
 }

@@ -8,10 +8,12 @@ import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';
 
 /**
- * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work.
+ * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work, so
+ * that idle shards cost nothing in a turn (one iteration of the event loop).
  */
 export class LocalShards {
   readonly byGroup = new Map<number, Shard>();
+  /** The shard of the meta group, which stores the cluster's metadata and has a replica on every node. */
   readonly metaShard: Shard;
   readonly shared: SharedShardState;
   readonly #context: KvContext;
@@ -42,7 +44,7 @@ export class LocalShards {
       },
       results: new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes),
     };
-    this.metaShard = this.add(multiRaft.group);
+    this.metaShard = this.add(multiRaft.metaGroup);
   }
 
   gauges(forwardsPending: number): Gauges {
@@ -57,7 +59,10 @@ export class LocalShards {
     };
   }
 
-  /** The shards whose keys are blocked by an unresolved transaction, for the status. At most 32 are listed. */
+  /**
+   * The shards whose keys are locked by a stuck cross-shard transaction, each with the shard that coordinates it.
+   * Reported in the node's status. At most 32 are listed.
+   */
   get blockedTransactions(): { shard: number; coordinator: number }[] {
     return [...this.byGroup]
       .flatMap(([shard, { transactions }]) =>
@@ -88,7 +93,10 @@ export class LocalShards {
     for (const reads of this.#activeReads) reads.requestReadIndex();
   }
 
-  /** Responds to the writes and reads that are ready. Returns whether an apply was requested. */
+  /**
+   * Responds to the writes and reads that are ready. Returns whether a replica was asked to apply its committed entries
+   * immediately.
+   */
   afterApply(): boolean {
     this.shared.results.drain(this.#context.multiRaft.progress.resultsBytes);
     let applyRequested = false;

@@ -54,7 +54,7 @@ export interface KvNodeOptions {
   readonly dir: string;
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
   readonly mustExist?: boolean | undefined;
-  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store. */
+  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store, which is a cluster of one node. */
   readonly id?: ReplicaId | undefined;
   /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
   readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
@@ -65,7 +65,10 @@ export interface KvNodeOptions {
   readonly join?: ((request: JoinRequest, tls?: TlsContext) => Promise<JoinResult>) | undefined;
   /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
   readonly clusterName?: string | undefined;
-  /** The kind of cluster. Data directories and peers of another kind are rejected. Default: 'store'. */
+  /**
+   * Whether the cluster runs the key-value store or a custom state machine. Data directories and peers of the other
+   * kind are rejected. Default: 'store'.
+   */
   readonly kind?: ClusterKind | undefined;
   /** The address on which to listen for peers. Default: `peers[id]`. */
   readonly peerListen?: string | undefined;
@@ -151,12 +154,13 @@ export function dataDirOptionsOf(
 }
 
 /**
- * Returns undefined if busy polling is disabled, or in virtual time, which does not advance while the event loop spins.
+ * Creates the poller that spins the event loop briefly before it sleeps, to lower latency. Returns undefined if busy
+ * polling is disabled, or in virtual time, which does not advance while the event loop spins.
  */
 export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
-  return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().giveWay });
+  return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().yieldCpu });
 }
 
 /** @throws EraftError (rejects) ERAFT_TLS */

@@ -21,23 +21,27 @@ export class RequestBudget {
 }
 
 /**
- * `held` if the request has not left this node's queues. `in-doubt` if it may have reached a log, so that a failure has
+ * `queued` if the request has not left this node's queues. `dispatched` if it may have reached a log, so that a failure has
  * an unknown outcome.
  */
-export type DispatchState = 'held' | 'in-doubt';
+export type DispatchState = 'queued' | 'dispatched';
 
-/** A request that awaits its response. It receives exactly one response, or none if the requester has disconnected. */
+/**
+ * A request that awaits its response. It receives exactly one response, or none if the requester has disconnected.
+ * While it waits, it is charged to a `RequestBudget`, which bounds the node's memory use.
+ */
 export class PendingRequest {
+  /** The type of the request frame, one of the `FRAME` constants. */
   readonly kind: number;
   readonly group: number;
   readonly requestId: number;
   /** In milliseconds, on the node's clock. */
   readonly deadline: number;
   readonly requester: Requester;
-  dispatchState: DispatchState = 'held';
+  dispatchState: DispatchState = 'queued';
   /**
-   * True if a peer or a directly connected client sent the request to this node as the leader. If this node is not the
-   * leader, it rejects the request instead of forwarding it.
+   * True if the sender (a forwarding peer, or a client that routes its own requests) expects this node to be the
+   * leader. If it is not, the request is rejected instead of forwarded.
    */
   isLeaderOnly = false;
   /**
@@ -51,7 +55,10 @@ export class PendingRequest {
    * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
    */
   interceptReply: ((frame: Uint8Array) => boolean) | null = null;
-  /** True for a step of two-phase commit. Other requests wait for such steps, so they have their own budget. */
+  /**
+   * True for a step of a cross-shard transaction's two-phase commit. Other requests wait for such steps, so the steps
+   * have their own budget.
+   */
   isTxnStep = false;
   #hasReplied = false;
   #budget: RequestBudget | null = null;
@@ -77,6 +84,7 @@ export class PendingRequest {
     return true;
   }
 
+  /** The connection on which the response is sent, and to which backpressure applies. */
   get sink(): ResponseSink {
     return this.requester.sink ?? this.requester;
   }
@@ -95,7 +103,7 @@ export class PendingRequest {
 
   /** True if the request may take effect even though it fails with an error. */
   get mayBeApplied(): boolean {
-    return this.dispatchState === 'in-doubt' && (this.isWrite || this.isAdminChange);
+    return this.dispatchState === 'dispatched' && (this.isWrite || this.isAdminChange);
   }
 
   /** Counts the request in `budget` until it has a response. Releases any previous budget. */
@@ -148,7 +156,7 @@ export class PendingRequest {
 
   #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
     if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
-    return this.dispatchState === 'in-doubt' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
+    return this.dispatchState === 'dispatched' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
 
   releaseBudget(): void {
@@ -196,7 +204,7 @@ export class DeadlineWheel {
     this.#slots[clampedSlot % SLOTS]?.push(pending);
   }
 
-  /** Fails all requests that are still pending. */
+  /** Fails all requests that are still pending. `inDoubt` is true for a request that may have been applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const all = [...this.#slots, this.#recent].flatMap((slot) => slot.splice(0));
     for (const pending of all) pending.fail(makeError(pending.mayBeApplied));

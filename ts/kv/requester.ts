@@ -8,7 +8,10 @@ export interface Requester extends ResponseSink {
    * immediately. Must not throw.
    */
   reply(frame: Uint8Array): void;
-  /** The sink that this requester shares with others. If absent, the requester is its own sink. */
+  /**
+   * The connection that this requester shares with others, such as the one to a forwarding peer. If absent, the
+   * requester is its own sink.
+   */
   readonly sink?: ResponseSink;
   /** The caller that the listener has authenticated. */
   readonly caller?: Caller | undefined;
@@ -19,8 +22,8 @@ export interface ResponseSink {
   /** False after a disconnect. No further responses are sent. */
   readonly alive: boolean;
   /**
-   * The size of read responses that the sink can accept now. A read that does not fit waits until
-   * `KvService.resumeReads` is called, or a tick finds capacity. If absent, any size is accepted.
+   * The size of read responses that the sink can accept now. A read that does not fit is retried when
+   * `KvService.resumeReads` is called, and on each tick. If absent, any size is accepted.
    */
   readonly sendCapacity?: SendCapacity;
 }

@@ -4,7 +4,8 @@ import { FRAME, frameBody } from '../proto/frame.js';
 import type { Requester } from './requester.js';
 
 /**
- * Sends a request on behalf of this node, and resolves with the decoded response. Leader hints are ignored.
+ * Sends a request on behalf of this node, and resolves with the decoded response. Leader hints, the unsolicited frames
+ * that name the current leader, are ignored.
  *
  * @param decode - Decodes the response body, which is valid only during the call.
  */

@@ -7,7 +7,8 @@ const INITIAL_BYTES = 256 * 1024;
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
- * Collects the results of executed entries from the state machine, and passes each to the group that is waiting for it.
+ * Collects the results of committed log entries from the state machine, which has one result queue for all groups.
+ * Passes each result to its group's `WritePipeline`, which responds to the clients.
  */
 export class ResultDispatcher {
   readonly #stateMachine: StateMachine;
@@ -26,7 +27,8 @@ export class ResultDispatcher {
   }
 
   /**
-   * Dispatches all available results.
+   * Dispatches all available results. The buffer grows if `takeResults` returns a negative number, the size that it
+   * needs.
    *
    * @param availableBytes - The size of the results that are known to be ready. More may have arrived since.
    */

@@ -1,5 +1,8 @@
-// The key-value service of a node. It receives client frames from connections, forwarding peers and in-process clients,
-// and produces response frames.
+// The key-value service of a node. It receives request frames from client connections, forwarding peers and in-process
+// clients, and produces response frames.
+//
+// The key space is divided into shards, and one Raft group serves each shard. The meta group (group 1) stores the
+// cluster's metadata, and all keys until the first split. Every node has a replica of it.
 //
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
 // elections to ts/multiraft. This module may import ts/multiraft and the layers below it.
@@ -12,10 +15,10 @@
 // - ts/kv/reads: linearizable and stale reads, and scans.
 // - ts/kv/watch: requests that wait for changes.
 // - ts/kv/txn: cross-shard transactions.
-// - ts/kv/cross-shard-snapshot: cross-shard snapshots.
+// - ts/kv/cross-shard-snapshot: point-in-time views of several shards.
 // - ts/kv/split: splits shards that are too large or too busy.
 // - ts/kv/auth: users, authentication and authorization.
-// - ts/kv/admin: membership and placement requests.
+// - ts/kv/admin: membership and shard placement requests.
 // - ts/kv/backup: backups and compaction requests.
 // - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
@@ -74,11 +77,14 @@ export interface KvServiceOptions
   readonly bootstrapId: string;
   /** The TLS configurations of all listeners. */
   readonly certificates: ReadonlySet<TlsContext>;
-  /** Undefined in virtual time, where measurements of the real machine would break determinism. */
+  /**
+   * Measures health data for the status. Undefined in virtual time, where measurements of the real machine would break
+   * determinism.
+   */
   readonly vitals: VitalSigns | undefined;
   /** The size of a WAL segment. */
   readonly segmentBytes: number;
-  /** The maximum number of open read snapshots. */
+  /** The maximum number of open read snapshots (RocksDB snapshots that scans have pinned). */
   readonly readSnapshotsMax: number;
   /** The idle time after which a read snapshot is released. */
   readonly readSnapshotIdleMs: number;
@@ -87,7 +93,11 @@ export interface KvServiceOptions
   readonly onFailed: (error: EraftError) => void;
 }
 
-/** Handles the requests that a node's listeners receive, and dispatches the events of `MultiRaft` to the handlers. */
+/**
+ * Creates and owns the node's request handlers, and connects them to two kinds of callers. The listeners (the
+ * WebSocket, HTTP, Redis and IPC servers) pass it requests and query the cluster's state. `MultiRaft` calls its
+ * `MultiRaftService` methods, which pass Raft events, ticks and peer messages on to the handlers.
+ */
 export class KvService implements MultiRaftService<PendingRequest> {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
@@ -139,10 +149,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#deadlines = new DeadlineWheel(options.clock.now());
     const sendToPeer: Router['sendToPeer'] = (frame, requester, to, deadlineMs) =>
       this.#router.sendToPeer(frame, requester, to, deadlineMs);
-    // A replicated state machine is never split, because each of its nodes needs the whole journal.
+    // A cluster that runs a custom state machine is never split, because each of its nodes needs all commands.
     this.#splitter = new AutoSplitter(
       this.#context,
-      clusterKindOf(options.bootstrapId) === 'engine' ? new Map() : this.#shards.byGroup,
+      clusterKindOf(options.bootstrapId) === 'stateMachine' ? new Map() : this.#shards.byGroup,
     );
     const shardProblems = () => ({
       blockedSplits: this.#splitter.blockedSplits,
@@ -201,13 +211,13 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#router.handle(frame, requester);
   }
 
-  /** See `CachedReads.getCached`. */
+  /** Reads a key synchronously from memory. Returns null on a cache miss. See `CachedReads.getCached`. */
   getCached(key: Bytes): CachedValue {
     this.#router.assertOpen();
     return this.cachedReads.getCached(key);
   }
 
-  /** Resumes the reads that were paused by backpressure. Call it when a requester's send capacity has grown. */
+  /** Resumes the reads that were paused by backpressure. Call it when a connection can accept more response bytes. */
   resumeReads(): void {
     this.#shards.resumeReads();
   }
@@ -221,14 +231,17 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#backupSource.streamAll(shouldRetry);
   }
 
-  /** Fails all pending and future requests with the error that `makeError` returns. */
+  /**
+   * Fails all pending and future requests with the error that `makeError` returns. `inDoubt` is true for a request that
+   * may have been applied.
+   */
   close(makeError: (inDoubt: boolean) => EraftError): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#router.close(makeError);
     this.#crossShardSnapshots.close(makeError(false));
     this.#statusCollector.onStorageClosed();
-    // first, because a shard knows which writes were never proposed
+    // Fail the shards' requests before all others, because only a shard knows which of its writes were never proposed.
     for (const shard of this.#shards.byGroup.values()) shard.failAll(makeError);
     this.#deadlines.failAll(makeError);
     const { code, message } = makeError(false);
@@ -242,6 +255,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#multiRaft.membership.clusterId;
   }
 
+  /** The leader of the meta group. */
   get leader(): LeaderHint {
     return this.#leaders.metaGroupHints.leader;
   }
@@ -260,7 +274,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return [...this.#shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
   }
 
-  /** Returns whether the store is split and the shard of `key` has no known leader. */
+  /** Returns whether the store is split into shards and the shard of `key` has no known leader. */
   isShardLeaderless(key: Bytes): boolean {
     return this.#leaders.isShardLeaderless(key);
   }
@@ -279,6 +293,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#leaders.refreshAddresses();
   }
 
+  /** Sets a function whose result is merged into this node's status. */
   setExtraStatusFields(fields: () => object): void {
     this.#statusCollector.extraFields = fields;
   }
@@ -306,6 +321,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#handshakes.whenFormed(callback);
   }
 
+  /** This node's role in the meta group, or the reason why it has none. */
   get role(): NodeStatus['role'] {
     return this.#statusCollector.role;
   }
@@ -342,11 +358,16 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#shards.remove(id);
   }
 
+  /** Called at the start of each event-loop turn, before the replicas process their Raft `Ready`. */
   beforeTurn(): void {
     this.#placement.beforeTurn();
     this.#shards.beforeTurn();
   }
 
+  /**
+   * Responds to the requests whose entries have been applied. Returns whether a replica was asked to apply more entries
+   * immediately.
+   */
   afterApply(): boolean {
     this.#handshakes.sweep();
     const applyRequested = this.#crossShardSnapshots.afterApply();
@@ -358,7 +379,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     if (shard === undefined) return;
     shard.onRole();
     this.#leaders.refreshHints(shard);
-    if (replica === this.#multiRaft.group) {
+    if (replica === this.#multiRaft.metaGroup) {
       if (replica.raft.role !== 'leader') this.#placement.failAll(() => this.#leaders.metaGroupHints.notLeaderError());
       this.#options.onRoleChange(this.#statusCollector.role, replica.raft.term);
     }
@@ -389,6 +410,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
   }
 
+  /**
+   * Handles a request that `peer` has forwarded to this node, or its response to a request that this node forwarded.
+   * `head` is the forwarding header, and `frame` the client's request or response.
+   */
   onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
     if (kind === PEER_FRAME.forwardReply) {
       this.#forwarder.onResponse(peer, head, frame);
@@ -426,7 +451,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   #reject(pending: PendingRequest, error: EraftError): void {
     // A lock conflict is retried, so it is not counted as a rejection.
-    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.countRejection(error.code);
+    if (error.code !== 'ERAFT_KEY_LOCKED') this.#options.counters.countRejection(error.code);
     pending.fail(error);
   }
 }

@@ -16,10 +16,13 @@ import { type WriteBudgets, WritePipeline } from './write-pipeline.js';
 const REPLICA_MOVED_MESSAGE =
   'the replica that was handling the write moved to another node. The write may have been applied';
 
-/** The state that all shards of a node share. The budgets apply to all shards together. */
+/**
+ * The state that all shards of a node share. Each budget limits the number and bytes of one class of pending requests,
+ * over all shards together.
+ */
 export interface SharedShardState extends WriteBudgets {
   readonly leaderWaitBudget: RequestBudget;
-  /** The budget for requests that wait for locked keys, or for keys from other shards. */
+  /** The budget for requests that wait for a cross-shard transaction to acquire or release its locks. */
   readonly lockWaitBudget: RequestBudget;
   readonly watcherBudget: RequestBudget;
   /** Registers a shard that has requests waiting for a leader. It stays registered until its queue is empty. */
@@ -28,7 +31,10 @@ export interface SharedShardState extends WriteBudgets {
   readonly results: ResultDispatcher;
 }
 
-/** The service's state for one local replica: its pending writes, reads, transactions and watches. */
+/**
+ * The key-value service's state for one shard that has a replica on this node: its pending writes, reads, transactions
+ * and watches. Receives the replica's Raft events, and passes them on to those components.
+ */
 export class Shard implements ReplicaListener<PendingRequest> {
   readonly replica: Replica<PendingRequest>;
   readonly writes: WritePipeline;
@@ -41,7 +47,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
   readonly #context: KvContext;
   readonly #shared: SharedShardState;
   readonly expiry: KeyExpiry;
-  /** Null until the first watch. */
+  /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
   constructor(context: KvContext, shared: SharedShardState, replica: Replica<PendingRequest>) {
@@ -119,6 +125,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
     );
   }
 
+  /** Fails all pending requests. `inDoubt` is true for a write that may have been applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     for (const component of [this.writes, this.reads, this.leaderWaitQueue, this.#changeFeed])
       component?.failAll(makeError);

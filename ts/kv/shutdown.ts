@@ -13,8 +13,10 @@ const ELECTION_TIMEOUTS_MAX = 2;
 
 /**
  * Prepares a node to stop. Transfers its leaderships, and waits until the new leaders have responded to the requests
- * that arrived during the transfer. Log time is written first, because otherwise keys would regain the TTL that elapsed
- * since the last entry.
+ * that arrived during the transfer.
+ *
+ * Groups that have keys with a TTL first write their log time, the replicated clock by which keys expire. Otherwise the
+ * next leader would continue from the last entry's time, which would extend all TTLs.
  *
  * Takes a few round trips, and at most two election timeouts. Returns immediately if there is nothing to write and no
  * leadership can be transferred.
@@ -29,7 +31,7 @@ export function prepareShutdown(
   const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
   for (const group of pendingTimeWrites)
     service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
-  const leaders = multiRaft.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
+  const leaders = multiRaft.replicas.map(({ raft }) => raft).filter((node) => node.role === 'leader');
   const transferring = multiRaft.failure === null ? leaders.filter((node) => node.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
@@ -46,7 +48,7 @@ export function prepareShutdown(
         resolve(transferring.length > 0 && transferring.every(({ role }) => role !== 'leader'));
       else clock.after(POLL_MS, poll);
     };
-    for (const group of multiRaft.groups) group.schedule();
+    for (const group of multiRaft.replicas) group.schedule();
     poll();
   });
 }

@@ -10,14 +10,14 @@ import type { KvContext } from './context.js';
 import type { PendingRequest, RequestBudget } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 
-const BATCH_PREFIX_BYTES = 8; // a u32 length and four zero bytes
+const BATCH_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 
 /** The write budgets, which all groups of a node share. */
 export interface WriteBudgets {
   readonly proposalBudget: RequestBudget;
   /**
-   * The budget for two-phase commit steps, which are bounded by the client batches that cause them. It is separate from
-   * the proposal budget: with one shared budget, waiting batches could starve the steps that unblock them.
+   * The budget for the two-phase commit steps of cross-shard transactions. Their number is bounded by the client
+   * batches that cause them. With one shared budget, waiting batches could starve the steps that unblock them.
    */
   readonly txnStepBudget: RequestBudget;
 }
@@ -31,8 +31,9 @@ interface ProposedEntry {
 }
 
 /**
- * The write path on a leader. Batches are validated, collected into this turn's log entry and proposed. Responses are
- * sent once the entry has been executed.
+ * The write path on a group's leader. Each write frame holds a batch of commands from one client. All batches that
+ * arrive in one event-loop turn are validated and proposed as one log entry. Responses are sent once the state machine
+ * has executed the entry.
  *
  * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
  * another leader's entry at an index where it had proposed its own.
@@ -63,7 +64,7 @@ export class WritePipeline {
       pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget,
     );
     if (commands === 0) return false;
-    pending.dispatchState = 'in-doubt';
+    pending.dispatchState = 'dispatched';
     this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
     this.#context.counters.proposedBatches++;
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commands);
@@ -128,7 +129,8 @@ export class WritePipeline {
   }
 
   /**
-   * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batches` results, beginning at `start`.
+   * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batchCount` results, beginning at
+   * `start`.
    */
   onResults(index: number, term: number, buffer: Uint8Array, start: number, batches: number): void {
     const proposed = this.#dequeue(index, term);
@@ -156,6 +158,7 @@ export class WritePipeline {
     this.#head = 0;
   }
 
+  /** Fails all pending writes. `inDoubt` is true for those that were proposed, and so may still be applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     for (const proposed of this.#proposed) for (const pending of proposed?.waiters ?? []) pending.fail(makeError(true));
     this.#proposed = [];

@@ -1,15 +1,17 @@
 import type { Clock } from '../base/clock.js';
 
 /**
- * A wait that ends in time adds 1 to the score, and any other subtracts `MISS_PENALTY`. Polling thus continues while
- * four out of five waits end in time.
+ * Each wait between turns updates a score, and the event loop polls only while the score is above `SCORE_MAX / 2`. A
+ * wait shorter than `pollMsMax` adds 1, and a longer one subtracts `MISS_PENALTY`. Polling thus continues while four
+ * out of five waits are short.
  */
 const SCORE_MAX = 16;
 const MISS_PENALTY = 4;
 /** Yielding normally takes a microsecond. If it takes this long, another thread has used the CPU. */
 const PREEMPTED_MS = 0.05;
 /**
- * The threads that a turn has woken may need this CPU briefly. More preemptions than this mean that it has other work.
+ * Polling stops for the current wait after this many preemptions. A few are normal, because the threads that a turn has
+ * woken may need this CPU briefly.
  */
 const PREEMPTIONS_MAX = 3;
 /**
@@ -18,7 +20,8 @@ const PREEMPTIONS_MAX = 3;
  */
 const TIME_SLICE_MS = 1;
 /**
- * The number of waits that skip polling after such a yield. It doubles each time, and decays while polling succeeds.
+ * The range for the number of waits that skip polling after a yield longer than `TIME_SLICE_MS`. The number doubles
+ * after each such yield, and decays while polling succeeds.
  */
 const BACKOFF_WAITS_MIN = 8;
 const BACKOFF_WAITS_MAX = 4_096;
@@ -33,7 +36,8 @@ export interface BusyPollerOptions {
 }
 
 /**
- * Adaptive busy polling: keeps the event loop from sleeping between turns if the next turn is likely to come soon.
+ * Adaptive busy polling: keeps the event loop from sleeping if the next turn is likely to come soon. A turn is one
+ * event-loop iteration in which the node processes its Raft groups.
  *
  * Waking a thread on an idle CPU takes longer than a turn, especially in a virtual machine, and a single request pays
  * for several wake-ups in a row. So the event loop spins instead, still serving timers and sockets, and yields to any
@@ -50,8 +54,8 @@ export class BusyPoller {
    * How reliably recent waits ended in time: one score for client requests, and one for responses of the disk or a
    * peer.
    */
-  readonly #scores = { request: 0, answer: 0 };
-  #awaited: 'request' | 'answer' | null = null;
+  readonly #scores = { request: 0, response: 0 };
+  #awaited: 'request' | 'response' | null = null;
   #waitStartedAt = 0;
   #lastPollAt = 0;
   #preemptionsLeft = 0;
@@ -64,7 +68,7 @@ export class BusyPoller {
   }
 
   /** Called when a turn has ended and no other is requested. */
-  beginWait(awaited: 'request' | 'answer'): void {
+  beginWait(awaited: 'request' | 'response'): void {
     this.#awaited = awaited;
     this.#waitStartedAt = this.#options.clock.now();
     this.#lastPollAt = this.#waitStartedAt;
@@ -99,7 +103,7 @@ export class BusyPoller {
     if (!this.#isPolling) return;
     yieldCpu();
     const after = clock.now();
-    // The rest of a longer iteration was spent on real work.
+    // Count at most `PREEMPTED_MS`, because the rest of a longer iteration was spent on real work.
     this.polledMs += Math.min(after - this.#lastPollAt, PREEMPTED_MS);
     this.#lastPollAt = after;
     if (after - before > TIME_SLICE_MS) this.#backOff();

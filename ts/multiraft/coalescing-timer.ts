@@ -1,6 +1,9 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-/** A timer that all replicas of a node share. Their deferred work runs in one turn, so it shares writes and frames. */
+/**
+ * A timer that all replicas of a node share. Their delayed work runs in the same event-loop iteration, so it shares
+ * disk writes and network frames.
+ */
 export class CoalescingTimer {
   /** The number of callbacks that ran when the timer last fired. */
   lastBatchSize = 0;

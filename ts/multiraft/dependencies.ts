@@ -1,3 +1,5 @@
+// The inputs of `MultiRaft`, which runs all Raft groups of a node: its options, and the service that it calls back.
+// `MultiRaft` works in turns. A turn is one event-loop iteration in which it processes all replicas that have work.
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
@@ -34,6 +36,10 @@ export interface MultiRaftService<Waiter> {
   /** Called when the role, term or leader of a replica has changed. */
   onRoleChange(group: Replica<Waiter>): void;
   onTick(now: number): void;
+  /**
+   * Called with a peer's frame that belongs to the service, such as a request forwarded to the leader. `head` is the
+   * encoded message, and `tail` is the payload that follows it.
+   */
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /** Called with a client frame that a joining node has sent to the peer port. */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
@@ -44,12 +50,13 @@ export interface MultiRaftService<Waiter> {
 }
 
 export interface MultiRaftOptions {
-  /** The id of this node, which is also the id of its replica in the meta group. */
+  /** Also the id of this node's replica in the meta group. */
   readonly id: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
+  /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
   readonly metaGroupId: number;
   readonly storage: Storage;
   readonly snapshotFiles: (metaGroupId: number, tags: RequestTags) => SnapshotFiles;
@@ -64,5 +71,6 @@ export interface MultiRaftOptions {
   readonly clientAddress: string;
   /** The labels of this node, such as its zone. */
   readonly labels: Labels;
+  /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }

@@ -18,8 +18,8 @@ const WARNINGS: Readonly<Record<'full' | 'stalled', string>> = {
 };
 
 /**
- * Returns whether the disk is full or stalled. A group does not quiesce in these states, because recovery is detected
- * only by ticks and reported to the leader only in heartbeat responses.
+ * Returns whether the disk is full or stalled. An idle group keeps ticking in these states instead of quiescing,
+ * because recovery is detected only by ticks and reported to the leader only in heartbeat responses.
  */
 export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';
@@ -39,12 +39,12 @@ export class DiskHealthLog {
   onUnhealthy(group: number, health: 'full' | 'stalled', pendingMs: number): void {
     const alreadyLogged = [...this.#unhealthyGroups.values()].includes(health);
     this.#unhealthyGroups.set(group, health);
-    if (!alreadyLogged) this.#logger.warn(WARNINGS[health], { nodeId: this.#nodeId, health, pendingMs });
+    if (!alreadyLogged) this.#logger.warn(WARNINGS[health], { node: this.#nodeId, health, pendingMs });
   }
 
   onHealthy(group: number): void {
     const wasLast = this.#unhealthyGroups.delete(group) && this.#unhealthyGroups.size === 0;
-    if (wasLast) this.#logger.info('the disk has recovered', { nodeId: this.#nodeId, health: 'well' });
+    if (wasLast) this.#logger.info('the disk has recovered', { node: this.#nodeId, health: 'healthy' });
   }
 
   onReplicaRemoved(group: number): void {
@@ -56,7 +56,7 @@ export class DiskHealthLog {
 export class DiskHealthMonitor<Waiter> {
   readonly #group: Replica<Waiter>;
   readonly #options: DiskHealthOptions;
-  #health: Health = 'well';
+  #health: Health = 'healthy';
   #lastUnhealthyAt = Number.NEGATIVE_INFINITY;
 
   constructor(group: Replica<Waiter>, options: DiskHealthOptions) {
@@ -68,7 +68,7 @@ export class DiskHealthMonitor<Waiter> {
     return isUnhealthy(this.#health);
   }
 
-  /** Called in each turn, because a full disk affects the very next write. */
+  /** Called whenever the storage engine is polled, because a full disk affects the very next write. */
   onProgress(diskFull: boolean): void {
     if (diskFull && !this.isUnhealthy) this.update(this.#options.clock.now(), true);
   }
@@ -99,6 +99,6 @@ export class DiskHealthMonitor<Waiter> {
     const writeOverdue = this.#group.pendingWrites.pendingMs(now) > this.#options.times.electionTimeoutMs;
     if (writeOverdue && (!diskFull || raft.durableIndex < raft.commit)) return 'stalled';
     if (diskFull) return 'full';
-    return now - this.#lastUnhealthyAt < DEGRADED_MS ? 'doubtful' : 'well';
+    return now - this.#lastUnhealthyAt < DEGRADED_MS ? 'degraded' : 'healthy';
   }
 }

@@ -1,6 +1,6 @@
 import type { GroupRecovery } from '../storage/index.js';
 
-/** Returns the recovery state of a group that this data directory has never stored. */
+/** Returns the startup state of a group that this data directory has never stored: an empty log and state machine. */
 export function emptyRecovery(group: number): GroupRecovery {
   const zeros = { term: 0, vote: 0, commit: 0, compactedIndex: 0, compactedTerm: 0, lastIndex: 0, lastTime: 0 };
   const applied = { appliedIndex: 0, appliedTerm: 0, appliedRevision: 0, flushedIndex: 0 };

@@ -2,13 +2,17 @@
 // network and timers. It does not interpret commands or know about clients and sessions (ts/kv), and it leaves all
 // protocol decisions to the Raft core (ts/raft).
 //
+// Each shard (key range) has its own Raft group. The *meta group* stores the cluster's metadata, and every node is a
+// member of it. Work is done in *turns*: a turn is one event-loop iteration that processes all replicas with pending
+// work. An idle group is *quiescent*: it stops ticking.
+//
 // Input: frames from peers, storage progress, and proposals and reads from the service above (`MultiRaftService`).
 // Output: records to the WAL, frames to peers, committed entries to the state machine, and callbacks to the service.
 // May import: ts/placement, ts/raft, ts/base, ts/proto, ts/storage, ts/transport.
 //
 // - ts/multiraft/multi-raft.ts: the node's event loop, with turns, ticks and failure handling
 // - ts/multiraft/scheduler.ts: all replicas of the node, and which of them run in a turn
-// - ts/multiraft/replica.ts and ts/multiraft/replica.ts: one replica, and the handling of its `Ready`
+// - ts/multiraft/replica.ts: one replica, and the handling of its `Ready`
 // - ts/multiraft/log: building, writing, applying and compacting log entries
 // - ts/multiraft/peers: incoming and outgoing messages, and the state of peers
 // - ts/multiraft/membership: node admission, membership changes and log repair
@@ -43,6 +47,7 @@ import { Ticker } from './ticker.js';
 export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 export type { PeerInfo } from './peers/peer-table.js';
 
+/** `Waiter` is the service's type for a request that waits for the result of a proposal. */
 export class MultiRaft<Waiter> {
   readonly tags = new RequestTags();
   readonly storageResponses: StorageResponses;
@@ -69,7 +74,7 @@ export class MultiRaft<Waiter> {
     this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
       if (afterPause)
         options.logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', {
-          replica: id,
+          node: id,
         });
       this.#tick(now, afterPause);
     });
@@ -83,11 +88,11 @@ export class MultiRaft<Waiter> {
         ...options,
         onMembershipStateChange: () => this.#onMembershipStateChange(),
         onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
-        term: () => this.group.raft.term,
-        // Only a leader sends its log to peers, so only a leader enforces a level that is not committed yet.
-        level: () => (this.group.raft.role === 'leader' ? this.group.level : this.membership.conf.level),
-        knownMembers: () => this.group.knownMembers,
-        isLeader: () => this.group.raft.role === 'leader',
+        term: () => this.metaGroup.raft.term,
+        // Only a leader sends its log to peers, so only a leader enforces a feature level that is not committed yet.
+        level: () => (this.metaGroup.raft.role === 'leader' ? this.metaGroup.level : this.membership.conf.level),
+        knownMembers: () => this.metaGroup.knownMembers,
+        isLeader: () => this.metaGroup.raft.role === 'leader',
       },
       recovery,
     );
@@ -118,9 +123,9 @@ export class MultiRaft<Waiter> {
       nodes: () => this.membership.ids,
       isParticipating: () => this.#admission.isParticipating,
       requestTurn: () => this.requestTurn(),
-      isRepairing: () => this.#admission.repair.phase !== 'whole',
+      isRepairing: () => this.#admission.repair.phase !== 'intact',
     });
-    this.group.raft.setVotingEnabled(this.#admission.mayCampaign);
+    this.metaGroup.raft.setVotingEnabled(this.#admission.mayCampaign);
     this.#scheduler.open();
   }
 
@@ -145,22 +150,22 @@ export class MultiRaft<Waiter> {
   }
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  get group(): Replica<Waiter> {
+  get metaGroup(): Replica<Waiter> {
     return this.#metaReplica;
   }
 
-  /** Returns the local replica of `group`, or undefined if this node has none. */
+  /** Returns the local replica of a group, or undefined if this node has none. */
   find(group: number): Replica<Waiter> | undefined {
     return this.#scheduler.find(group);
   }
 
-  /** Returns the snapshot manager of the local replica of `group`, or undefined if this node has none. */
+  /** Returns the snapshot manager of a group's local replica, or undefined if this node has none. */
   snapshotsOf(group: number): SnapshotManager | undefined {
     return this.#scheduler.find(group)?.snapshots;
   }
 
   /** All replicas on this node. */
-  get groups(): readonly Replica<Waiter>[] {
+  get replicas(): readonly Replica<Waiter>[] {
     return [...this.#scheduler.all];
   }
 
@@ -173,6 +178,7 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.quiescence.quiescentCount;
   }
 
+  /** Returns whether `node` reaches fewer peers than another node does, which indicates a partial partition. */
   hasBrokenLink(node: number): boolean {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
   }
@@ -191,10 +197,12 @@ export class MultiRaft<Waiter> {
     );
   }
 
+  /** The queue of requested membership changes of the meta group. */
   get changes(): MembershipChanges {
     return this.#metaReplica.changes;
   }
 
+  /** The snapshot manager of the meta group. */
   get snapshots(): SnapshotManager {
     return this.#metaReplica.snapshots;
   }
@@ -239,7 +247,7 @@ export class MultiRaft<Waiter> {
   }
 
   get isRepairingLog(): boolean {
-    return this.#admission.repair.phase !== 'whole';
+    return this.#admission.repair.phase !== 'intact';
   }
 
   /** True after `stop` or `fail`. */
@@ -263,7 +271,10 @@ export class MultiRaft<Waiter> {
     this.#options.clock.endOfTurn(() => this.#turn());
   }
 
-  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
+  /**
+   * Sends a command to split a shard, or to move its replicas or leader, to the shard's last known leader. Delivery is
+   * not guaranteed.
+   */
   sendPlacementCommand(command: ControlMessage): void {
     this.#scheduler.sendPlacementCommand(command);
   }
@@ -327,7 +338,7 @@ export class MultiRaft<Waiter> {
       for (const replica of scheduled) replica.propose();
       this.#processScheduled();
       if (!this.#turnRequested)
-        this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'answer' : 'request');
+        this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'response' : 'request');
       this.#scheduler.endTurn();
     } catch (error) {
       this.fail(error);
@@ -357,10 +368,12 @@ export class MultiRaft<Waiter> {
     }
     const { phase } = this.#admission.repair;
     const canFinishRepair =
-      this.group.isPersisted && (phase !== 'noting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
-    if (this.#admission.advanceRepair(this.group.raft, canFinishRepair)) this.#scheduler.schedule(this.#metaReplica);
+      this.metaGroup.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
+    if (this.#admission.advanceRepair(this.metaGroup.raft, canFinishRepair))
+      this.#scheduler.schedule(this.#metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);
-    if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn(); // a request may be waiting for the new descriptor
+    // a request may be waiting for the updated shard map
+    if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn();
     this.#flush();
   }
 

@@ -4,17 +4,18 @@ import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
 /**
  * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
+ * A frame is one message from a client, which may carry many commands.
  */
 export interface NodeLimits {
-  /** The bytes and frames of writes that were proposed here and have no response yet. */
+  /** The total size and the number of write frames that were proposed here and have no response yet. */
   readonly proposalBytesMax: number;
   readonly proposalFramesMax: number;
-  /** The frames and bytes of reads and scans that wait for a ReadIndex round, for apply or for the disk. */
+  /** The number and total size of read and scan frames that wait for a ReadIndex round, for apply or for the disk. */
   readonly readFramesMax: number;
   readonly readBytesMax: number;
   /** Watches and locks that wait for a change. A watch counts once for each local shard that it covers. */
   readonly watchersMax: number;
-  /** The frames and bytes of requests that wait for a leader to be known. */
+  /** The number and total size of request frames that wait for a leader to be known. */
   readonly waitingFramesMax: number;
   readonly waitingBytesMax: number;
   /** Requests that were forwarded to the leader and have no response yet. */
@@ -29,14 +30,17 @@ export interface NodeLimits {
   /** The size of the entries that are proposed but not committed. */
   readonly uncommittedBytesMax: number;
   /**
-   * The log size above which it is compacted even if a member still needs it. That member then receives a snapshot, and
-   * during the transfer the log may grow to between two and eight times this size. -1 keeps the log for all members,
-   * however large it grows. Must be at least four WAL segments.
+   * The size above which the log is compacted even if a lagging member still needs the entries. That member then
+   * receives a snapshot, and during the transfer the log may grow to between two and eight times this size. -1 keeps
+   * the log for all members, however large it grows. Must be at least four WAL segments.
    */
   readonly maxLogBytes: number;
   /** Like `maxLogBytes`, but counted in entries. -1 means no limit. */
   readonly maxLogEntries: number;
-  /** The newest log bytes that such a compaction keeps for slow members. Capped at half of `maxLogBytes`. */
+  /**
+   * The amount of recent log that is kept for lagging members when `maxLogBytes` forces a compaction. Capped at half of
+   * `maxLogBytes`.
+   */
   readonly trailingLogBytes: number;
   /**
    * The rate at which a lagging follower may close its gap to the end of the log, so that catching up does not slow

@@ -25,7 +25,8 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
 // Tested:  test/kv/snapshots.test.ts
 /**
  * Raises the recovered commit index to that of the latest snapshot, so that this replica can send the snapshot as
- * leader. It may have to: if a follower needs a snapshot before a quorum has the log, no newer one can be created.
+ * leader. Otherwise a group could deadlock: a follower that is needed for a quorum waits for a snapshot, and no newer
+ * snapshot can be created without a quorum.
  * @param snapshot - The latest local snapshot, or null if there is none.
  */
 export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
@@ -34,6 +35,7 @@ export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: Snapsho
   return run?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
+/** Converts the flat `termRuns` array into `[first index, term]` pairs, one for each term in the log. */
 function toPairs(flat: Float64Array): [number, number][] {
   const out: [number, number][] = [];
   for (let i = 0; i + 1 < flat.length; i += 2) out.push([flat[i] ?? 0, flat[i + 1] ?? 0]);

@@ -40,12 +40,17 @@ import { SnapshotManager } from './snapshot/manager.js';
 
 /** Callbacks from a replica to the service that uses it. They must not throw. */
 export interface ReplicaListener<Waiter> {
-  /** The batches in `record` are now log entry (index, term). The entry may commit under this leader or a later one. */
+  /**
+   * The command batches in `record` are now log entry (index, term). The entry may commit under this leader or a later
+   * one.
+   */
   onProposed(index: number, term: number, record: PendingRecord<Waiter>): void;
   /** The batches in `record` were rejected and will never be in any log. */
   onNotProposed(record: PendingRecord<Waiter>, reason: 'not-leader' | 'uncommitted-limit'): void;
+  /** The read identified by `context` may be served once `index` is applied. */
   onReadIndex(context: number, index: number): void;
   onReadAborted(context: number): void;
+  /** Returns whether a client waits for the results of the entries in (from, to]. */
   wantsResults(from: number, to: number): boolean;
   /** Called in each turn of the replica, after the entries that are due were passed to the state machine. */
   onApplied(): void;
@@ -60,13 +65,16 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   readonly tags: RequestTags;
   readonly outbox: Outbox;
   readonly bufferPool: BufferPool;
-  /** Returns the highest feature level that a peer supports, or zero if the peer is disconnected. */
+  /**
+   * Returns the highest feature level (version of replicated behaviour) that a peer supports, or zero if the peer is
+   * disconnected.
+   */
   readonly levelMaxOf: (node: number) => number;
   /** Adds the replica to the next turn, and requests that turn. */
   readonly schedule: (replica: Replica<Waiter>) => void;
   /** Adds the replica to the current or next turn, without requesting one. */
   readonly enqueue: (replica: Replica<Waiter>) => void;
-  /** Like `schedule`, but does not unquiesce the replica. */
+  /** Like `schedule`, but a quiescent replica stays quiescent. */
   readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
   /** Must be called after a frame was queued outside a turn. */
   readonly requestNetworkFlush: () => void;
@@ -78,7 +86,10 @@ export interface ReplicaInit {
   readonly id: number;
   readonly recovery: GroupRecovery;
   readonly membership: GroupMembers;
-  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
+  /**
+   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different
+   * data directory id.
+   */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
   /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
   readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
@@ -97,8 +108,13 @@ const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logL
 const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
 
 /**
- * One Raft group's replica on this node. It drives the Raft core: it turns each `Ready` into WAL writes, outgoing
- * messages and applied entries. It also manages the group's snapshots and log compaction.
+ * One Raft group's replica on this node. It owns the Raft core (`RaftNode`, which does no I/O) and turns each `Ready`
+ * into WAL writes, outgoing messages and applied entries. It also manages the group's snapshots and log compaction.
+ *
+ * `MultiRaft` runs replicas in *turns*, one per event-loop iteration. In a turn it calls `onProgress`,
+ * `advanceSnapshots`, `propose`, `processReady`, `apply` and `endTurn`. The Raft core sees only the index, term and
+ * size of an entry; the encoded bytes, called a *record*, are buffered here. An idle group is *quiescent* and does not
+ * tick. The *meta group* stores the cluster's metadata, and every other group serves a shard.
  *
  * `Waiter` is the service's type for a request that waits for the result of a proposal.
  */
@@ -112,8 +128,9 @@ export class Replica<Waiter> implements AppendSource {
   /** The queue of requested membership changes. */
   readonly changes = new MembershipChanges();
   /**
-   * Called in each turn with the applied index. Setting it makes the replica apply entries as soon as they commit. It
-   * also turns off thrifty replication, because the observers on the other replicas need the entries equally early.
+   * If set, it is called in each turn with the applied index, and the replica applies entries as soon as they commit.
+   * The leader then also sends entries to all followers at once, rather than to a quorum first, because the other
+   * replicas have observers too.
    */
   appliedObserver: ((applied: number) => void) | null = null;
   readonly #context: NodeContext<Waiter>;
@@ -220,15 +237,17 @@ export class Replica<Waiter> implements AppendSource {
     return this.#isStopped;
   }
 
+  /** Increases whenever entries in the log are replaced. */
   get epoch(): number {
     return this.raft.epoch;
   }
 
-  /** The revision of the last command in the log, committed or not. */
+  /** The revision (sequence number) of the last command in the log, committed or not. */
   get lastRevision(): number {
     return this.#logTail.end.nextRevision - 1;
   }
 
+  /** The clock that is stored in the log and decides expiry. See `LogClock`. */
   get logTime(): LogTail['time'] {
     return this.#logTail.time;
   }
@@ -248,6 +267,7 @@ export class Replica<Waiter> implements AppendSource {
     return this.#confEntries.knownMembers;
   }
 
+  /** The feature level at the end of the log, committed or not. */
   get level(): FeatureLevel {
     return this.#confEntries.level;
   }
@@ -322,9 +342,9 @@ export class Replica<Waiter> implements AppendSource {
     const previous = this.#lastRoleState;
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
-      const { logger, id: replica } = this.#context;
+      const { logger, id: node } = this.#context;
       const groupField = this.id === this.#context.metaGroupId ? {} : { group: this.id };
-      logger.info('role', { replica, ...groupField, role, term, leader: nodeOf(leader) });
+      logger.info('role', { node, ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };
     return true;
@@ -346,7 +366,7 @@ export class Replica<Waiter> implements AppendSource {
     else this.#context.schedule(this);
   }
 
-  /** See `LogTail.raiseRevision`. */
+  /** Makes the commands of the next entry receive revisions above `revision`. */
   raiseRevision(revision: number): void {
     this.#logTail.raiseRevision(revision);
   }
@@ -382,10 +402,11 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /**
-   * Proposes a split that moves the keys from `key` onward to the new group `id`.
+   * Proposes a split that moves the keys from `key` onward to a new group.
+   * @param origin - The cause of the split. Default: an operator's request.
    * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
    */
-  split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'hand', limit: 0 }): string {
+  split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'manual', limit: 0 }): string {
     const problem = this.#leaderEntries.splitBlocker();
     if (problem !== '' || this.#blockedReady !== null) return problem || 'the WAL write queue is full';
     this.processReady(); // the no-op entry must come first
@@ -403,7 +424,7 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /**
-   * Validates a peer's message and stages its records.
+   * Validates a peer's message and buffers its records, which are in `tail`.
    * @returns The message to pass to the Raft core, or null if it has to be dropped for now. Raft sends it again.
    * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or no correct replica could have
    *   sent it.
@@ -433,6 +454,7 @@ export class Replica<Waiter> implements AppendSource {
     for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId, true);
   }
 
+  /** Returns the ids of the members on a node. Falls back to the node id, which is the id of an initial member. */
   #replicasOn(nodeId: number): readonly ReplicaId[] {
     const { members } = this.knownMembers;
     const found = members.filter((replicaId) => nodeOf(replicaId) === nodeId);
@@ -460,7 +482,10 @@ export class Replica<Waiter> implements AppendSource {
     });
   }
 
-  /** @param isAdmitted - If false, the Raft core does not tick. */
+  /**
+   * @param afterPause - True if the process was paused before this tick, so that timeouts must not be acted on.
+   * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
+   */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
     if (!afterPause) this.#health.update(now, progress.diskFull);
     if (isAdmitted) this.raft.tick(afterPause);
@@ -468,7 +493,7 @@ export class Replica<Waiter> implements AppendSource {
     this.#compactor.maybeCompact(now, progress, false);
   }
 
-  // ---- The steps of a turn, in order
+  // ---- Proposing, handling `Ready` and applying
 
   /** Proposes the accumulated commands, and then the next configuration change, if any. */
   propose(): void {
@@ -556,8 +581,8 @@ export class Replica<Waiter> implements AppendSource {
     for (const entry of ready.append) bytes += entry.bytes;
     this.applier.allowUpTo(ready.applyUpTo, bytes);
     // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
-    // needs its no-op entry applied to be fully functional; or a split has committed, and the child needs a quorum of
-    // replicas for its first election.
+    // needs its no-op entry applied to be fully functional; or a split has committed, and the new group needs a quorum
+    // of replicas for its first election.
     const { applied } = this.applier;
     const isNewLeader =
       this.raft.role === 'leader' &&
@@ -577,6 +602,7 @@ export class Replica<Waiter> implements AppendSource {
     return true;
   }
 
+  /** Sends entries to the followers that were not needed for a quorum. Their appends are delayed to batch them. */
   readonly #sendToDeferredFollowers = (): void => {
     if (this.#isStopped || !this.raft.hasDeferred) return;
     this.raft.flushDeferred();

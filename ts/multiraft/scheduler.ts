@@ -15,20 +15,22 @@ import { Quiescence } from './shards/quiescence.js';
 const COMPACTION_CHECKS_PER_TICK = 16;
 
 export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
-  /** This node's replica of the meta group. */
+  /** This node's replica of the meta group, the Raft group of which every node is a member. */
   readonly metaReplica: Replica<Waiter>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly isParticipating: () => boolean;
   readonly requestTurn: () => void;
-  /** Returns whether the local replica of the meta group is under log repair. */
+  /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
 }
 
 /**
- * Holds all replicas of a node and decides which of them run in a turn. Also owns the components that work across
- * groups, such as quiescence, replica lifecycle and descriptor broadcast.
+ * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of the `MultiRaft` event loop.
+ * Also owns the components that work across groups. These stop the ticks of idle (*quiescent*) groups, create and
+ * destroy replicas, and keep the *shard map* current, which is this node's cache of each shard's key range, members and
+ * leader.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -129,13 +131,13 @@ export class Scheduler<Waiter> {
     this.#options.requestTurn();
   }
 
-  /** Adds the replica to the current or next turn, without requesting one. Unquiesces it if it is a leader. */
+  /** Adds the replica to the current or next turn, without requesting one. A quiescent leader becomes active again. */
   enqueue(replica: Replica<Waiter>): void {
     this.scheduled.add(replica);
     this.quiescence.onWork(replica);
   }
 
-  /** Like `schedule`, but does not unquiesce the replica. */
+  /** Like `schedule`, but a quiescent replica stays quiescent. */
   scheduleQuietly(replica: Replica<Waiter>): void {
     this.scheduled.add(replica);
     this.#options.requestTurn();
@@ -147,7 +149,10 @@ export class Scheduler<Waiter> {
     this.#options.requestTurn();
   }
 
-  /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
+  /**
+   * Sends a command to split a shard, or to move its replicas or leader, to the shard's last known leader. Delivery is
+   * not guaranteed.
+   */
   sendPlacementCommand(command: ControlMessage): void {
     const leader = this.shardMap.find(command.group)?.leader ?? 0;
     if (leader === this.#options.id) this.placementCommands.handle(command);
@@ -155,7 +160,7 @@ export class Scheduler<Waiter> {
     this.#options.requestTurn();
   }
 
-  /** Schedules and notifies the replicas that the storage engine's progress since the last turn affects. */
+  /** Passes the storage engine's progress to this turn's replicas, after adding those whose writes have completed. */
   onProgress(progress: StorageProgress): void {
     for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
     for (const replica of this.scheduled) replica.onProgress(progress);
@@ -248,7 +253,7 @@ export class Scheduler<Waiter> {
     this.lifecycle.onSplitsApplied(children);
     const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
     const present = [...changed].map((id) => this.#replicas.get(id));
-    this.descriptorBroadcast.onSplit(present.filter((group): group is Replica<Waiter> => group !== undefined));
+    this.descriptorBroadcast.onSplit(present.filter((replica): replica is Replica<Waiter> => replica !== undefined));
   }
 
   #onReplicaAdded(replica: Replica<Waiter>): void {

@@ -12,7 +12,7 @@ export interface SharedResources {
   readonly applyTimer: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
   readonly commitNoticeTimer: CoalescingTimer;
-  /** Sends entries to the followers that thrifty replication has deferred. */
+  /** Sends entries to the followers that were not needed for a quorum, whose appends are delayed to batch them. */
   readonly deferredFollowerTimer: CoalescingTimer;
   readonly groupCommit: GroupCommit;
   readonly laggingFollowers: LaggingFollowers;

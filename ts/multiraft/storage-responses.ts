@@ -6,7 +6,8 @@ const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 const PREFIX_BYTES = 16; // u32 length, u32 tag, u32 status, u32 zero
 
 /**
- * Collects responses from the storage engine's background threads, and passes each to the handler of its request tag.
+ * Collects responses from the storage engine's background threads. Each response carries the numeric tag of its
+ * request, and is passed to the handler that is registered for that tag.
  */
 export class StorageResponses {
   readonly #storage: Storage;

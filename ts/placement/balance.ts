@@ -1,3 +1,6 @@
+// The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas, or how many leaderships,
+// each node has. A "unit" is one replica or leadership, and a "move" gives one shard's unit to another node. A
+// `TargetPlacement` is the planned nodes and leader of one shard; only that plan is changed here.
 import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { MoveCandidates } from './move-candidates.js';
 import type { TargetPlacement } from './target-placement.js';
@@ -30,7 +33,8 @@ interface Hop {
 type HopsByNode = (Hop | null | undefined)[];
 
 // Balancing uses chains of moves (augmenting paths), in which each node gives one unit to the next.
-// Claim:   the counts become as even as the machine, zone and pin constraints allow.
+// Claim:   the counts become as even as possible, given that replicas must stay spread over machines and zones, and on
+//          the nodes to which an operator has pinned them.
 // Why:     any valid node set of a shard can be turned into any other by replacing one node at a time, with every
 //          intermediate set also valid. The count vectors therefore form an M-convex set (Murota, Discrete Convex
 //          Analysis, 2003). In such a set, a layout is optimal if no chain leads from a node to one whose count is
@@ -69,11 +73,13 @@ function balanceSubset(
 }
 
 /**
- * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. Nodes at
- * `level + 1` give last, so they keep their extra unit if the other nodes have enough surplus.
+ * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. The first pass
+ * takes only from nodes above `level + 1`, so a node at `level + 1` keeps its extra unit if the others have enough
+ * surplus.
  *
- * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, with all
- *   nodes reachable from them. Those are at or above `level`, and all others are at or below it.
+ * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, together
+ *   with all nodes that a chain from them can reach. The returned nodes are at or above `level`, and all others are at
+ *   or below it.
  */
 function fillToLevel(
   subset: readonly CandidateNode[],
@@ -95,6 +101,7 @@ function fillToLevel(
         const last = reached.at(-1) ?? node;
         const moveCount = Math.min(deficit, resource.countOn(node) - threshold, level - resource.countOn(last));
         if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, resource);
+        // After a move, later searches may visit these nodes again. Otherwise they are a dead end, and are excluded.
         for (const reachedNode of reached) {
           hops[reachedNode.index] = moveCount > 0 ? undefined : null;
           if (moveCount <= 0) stuck.add(reachedNode);
@@ -130,6 +137,7 @@ function findReachable(
   return reached;
 }
 
+/** Returns the hops that led the search to `last`, in reverse order. */
 function chainTo(last: CandidateNode, hops: HopsByNode): Hop[] {
   const chain: Hop[] = [];
   for (let hop = hops[last.index]; hop; hop = hops[hop.from.index]) chain.push(hop);

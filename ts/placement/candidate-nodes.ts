@@ -1,11 +1,12 @@
 import type { PlanNode } from './plan-input.js';
 
-/** A node that remains in the cluster, with the counts that the plan has assigned to it so far. */
+/** A node on which the placement planner (plan.ts) may put replicas, with the counts that it has assigned so far. */
 export interface CandidateNode {
   readonly id: number;
   /** The node's position in `CandidateNodes.all`. */
   readonly index: number;
   readonly isHealthy: boolean;
+  /** False if the node is unhealthy or cannot reach some other node. */
   readonly canLead: boolean;
   readonly machine: number;
   readonly zone: number;
@@ -39,6 +40,7 @@ export function colocationPenalty(
   return sum;
 }
 
+/** Returns the sum of the penalties of a shard's nodes. The lower it is, the better the replicas are spread. */
 export function totalColocationPenalty(selected: readonly CandidateNode[]): number {
   let sum = 0;
   for (const candidate of selected) sum += colocationPenalty(candidate, selected, candidate);
@@ -51,8 +53,8 @@ interface Location {
 }
 
 /**
- * Returns a function that maps a node's machine and zone to integers, because they are compared millions of times. An
- * unlabeled node counts as a machine and zone of its own.
+ * Returns a function that maps a node's machine and zone labels to integers, which are faster to compare. An unlabeled
+ * node counts as a machine and zone of its own.
  */
 function createLocator(nodes: readonly PlanNode[]): (node: PlanNode) => Location {
   const zoneOfMachine = new Map<string, string>();

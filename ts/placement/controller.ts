@@ -16,7 +16,7 @@ import type { SystemKeys } from './system-keys.js';
 export interface PlacementControllerDeps {
   readonly shardMap: ShardMapCache;
   readonly systemKeys: SystemKeys;
-  /** The id of the meta group, which all nodes belong to and which stores the system keys. */
+  /** The id of the meta group. */
   readonly metaGroup: number;
   /** Returns the configuration of the meta group. */
   readonly conf: () => GroupConf;
@@ -27,7 +27,7 @@ export interface PlacementControllerDeps {
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly isLeader: () => boolean;
   readonly nodes: () => readonly PlanNode[];
-  /** Sends a placement command to the leader of the group that it names. */
+  /** Sends a command, such as a split, a move or a leader change, to the leader of the group that it names. */
   readonly sendCommand: (command: ControlMessage) => void;
   /** Requests a call to `tick` soon. */
   readonly scheduleTick: () => void;
@@ -43,19 +43,23 @@ interface PendingRequest {
   readonly request: PlacementRequest;
   readonly isCallerWaiting: () => boolean;
   readonly done: (outcome: EraftError | Configuration) => void;
-  /** For a split, the group id that was allocated for the child. Zero until then. */
+  /** For a split, the group id that was allocated for the new shard. Zero until then. */
   childGroup: number;
 }
 
 /**
- * Decides which nodes hold and lead each shard. It runs on the meta group's leader.
+ * Decides which nodes hold and lead each shard, like TiKV's PD, and serves requests to split and move shards.
+ *
+ * It runs on the leader of the meta group: the Raft group that has all nodes as members, and that stores cluster
+ * metadata in system keys. Until the first split, the meta group also holds all user keys. Operators can set overrides
+ * that pin a shard to certain nodes or choose its leader.
  *
  * SAFETY: a controller can be replaced at any moment.
  * Claim:   any operation that a controller starts is either completed by the next controller or has no effect.
  * Why:     the controller keeps no essential state in memory. The desired state is in system keys, shard leaders report
  *          the actual state, and the controller repeatedly sends commands for the difference. A command to move a shard
- *          names the configuration that it was planned for, so a delayed one from an earlier controller is rejected.
- *          Group ids are never allocated twice.
+ *          names the Raft configuration that it was planned for, so a delayed one from an earlier controller is
+ *          rejected. Group ids are never allocated twice.
  * Tested:  test/kv/placement.test.ts
  */
 export class PlacementController {
@@ -69,7 +73,7 @@ export class PlacementController {
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
   #reconciledVersion = -1;
-  /** The inputs and time of the last plan, and whether it needed no commands. */
+  /** The last plan: its inputs as JSON (`state`), its time, and whether it needed no commands. */
   #lastPlan = { state: '', at: Number.NEGATIVE_INFINITY, converged: false };
 
   constructor(deps: PlacementControllerDeps) {
@@ -81,17 +85,20 @@ export class PlacementController {
 
   /**
    * The number of replicas for unpinned shards. If the first split was automatic, the default is at least the number of
-   * voters, so that the split does not reduce redundancy.
+   * the meta group's voters, so that the split does not reduce redundancy.
    */
   get replicationFactor(): number {
-    const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'hand';
+    const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'manual';
     return (
       this.#overrides.replicationFactor ??
       Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.conf()).voters.length)
     );
   }
 
-  /** The current shard layout, as known to this node. */
+  /**
+   * The current shard layout (the range and nodes of every shard), as known to this node. The API calls a layout a
+   * `Configuration`.
+   */
   get currentLayout(): Configuration {
     const { shards } = this.#deps.shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
@@ -139,8 +146,8 @@ export class PlacementController {
   }
 
   /**
-   * Returns whether a shard has a voter or learner on `node`, or true if that is unknown. Returns false before the
-   * first split, because the only shard then follows the node membership.
+   * Returns whether any shard has a voter or learner on `node`, or true if that is unknown. Returns false before the
+   * first split, because the meta group is then the only group, and removing the node removes its replica.
    */
   isNodeInUse(node: number): boolean {
     if (!this.#deps.isLeader()) return true; // Only the leader can be sure.
@@ -149,7 +156,11 @@ export class PlacementController {
     return this.#deps.shardMap.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
   }
 
-  /** Reconciles periodically, and immediately if a request is new or is pending while the shard map changes. */
+  /**
+   * Runs a reconciliation, which advances the pending requests and sends commands for the difference between the actual
+   * and the planned placement. It does so periodically, and at once if a request is new or if the shard map has changed
+   * while one is pending.
+   */
   tick(currentLayout: number): void {
     if (!this.#deps.isLeader()) {
       this.#state = 'idle';
@@ -208,8 +219,8 @@ export class PlacementController {
   }
 
   /**
-   * Seeds the shard map from the last recorded layout. This covers shards that have sent no descriptor since this node
-   * started, for example because all their nodes are down.
+   * Seeds the shard map from the last recorded layout. This covers shards whose leaders have not reported to this node
+   * since it started, for example because all their nodes are down.
    */
   #restoreDescriptors(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
@@ -237,7 +248,8 @@ export class PlacementController {
       if (!EraftError.is(error)) throw error;
       outcome = error;
     }
-    if (outcome === null || !this.#pendingRequests.includes(pending)) return; // The request may have been failed during the await.
+    // The request may have been cancelled during the await.
+    if (outcome === null || !this.#pendingRequests.includes(pending)) return;
     this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
     done(outcome);
   }
@@ -266,7 +278,7 @@ export class PlacementController {
     if (request.type === 'shards') return true;
     if (request.type === 'split') return await this.#split(pending, base64ToLatin1Key(request.key));
     if (this.#overrides.needsReload) return false;
-    if (request.type === 'outgrown') return await this.#autoSplit(pending, request);
+    if (request.type === 'autoSplit') return await this.#autoSplit(pending, request);
     if (request.type === 'replicas') {
       this.#assertSharded();
       await this.#overrides.setReplicationFactor(request.count);
@@ -331,7 +343,7 @@ export class PlacementController {
     if (shard === undefined) return false;
     if (key !== '' && shard.start === key) return true;
     // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
-    if (this.#pendingRequests.find((other) => other.request.type === 'outgrown') !== pending) return false;
+    if (this.#pendingRequests.find((other) => other.request.type === 'autoSplit') !== pending) return false;
     const { shards } = shardMap;
     const limits = effectiveSplitLimits(conf().splitLimits);
     const context = {
@@ -350,6 +362,8 @@ export class PlacementController {
   /**
    * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
    * leader. The first split of a cluster starts by moving all user keys out of the meta group.
+   *
+   * @param autoSplit - The request that triggered an automatic split. Omitted for a manual split.
    */
   async #split(pending: PendingRequest, key: string, cause?: AutoSplitRequest): Promise<boolean> {
     const { shardMap, metaGroup, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
@@ -368,12 +382,14 @@ export class PlacementController {
     return false;
   }
 
+  /** Pins the shard to the nodes `to`. Returns true once it has moved there. */
   async #pinShard({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
     const targetNodes = [...new Set(to)].sort((a, b) => a - b);
     if (await this.#overrides.pinnedNodes.set(group, targetNodes)) this.#moves.cancel(group);
     return learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === 0 || nodes.includes(leader));
   }
 
+  /** Makes `node` the shard's preferred leader. Returns true once it leads. */
   async #setPreferredLeader({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
     await this.#overrides.preferredLeaders.set(group, node);
     return leader === node;

@@ -7,8 +7,9 @@ const HASH_BYTES = 6;
 const MODULUS = 2 ** (8 * HASH_BYTES);
 
 /**
- * Checksums over all shard descriptors, which anti-entropy compares between nodes. They cover each shard's end key,
- * configuration and leader. Each is a sum of hashes, so it is updated incrementally when a descriptor changes.
+ * Checksums over all shard descriptors (a shard's key range, members and leader). Nodes compare them periodically to
+ * find descriptors that one of them has missed (anti-entropy). Each checksum is a sum of hashes, so it is updated
+ * incrementally when a descriptor changes.
  */
 export class DescriptorDigest {
   /** The sum over all shards. */
@@ -25,6 +26,7 @@ export class DescriptorDigest {
   update({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
     const text = JSON.stringify([group, end, system, term, leader, hasSteppedDown, confIndex]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);
+    // Adding MODULUS keeps the difference positive.
     const delta = MODULUS + hash - (this.#hashes.get(group) ?? 0);
     if (delta === MODULUS) return false;
     this.#hashes.set(group, hash);

@@ -15,7 +15,7 @@ const SHARDS_PER_WRITE_MAX = 2_000;
  */
 const PRUNED_PER_CHANGE_MAX = 2;
 
-/** The stored versions of one shard. */
+/** The stored versions of one shard. A version is the shard's `ShardInfo` as JSON, as of one layout. */
 interface ShardVersions {
   /** The numbers of the layouts in which a stored version was written, in ascending order. */
   readonly layoutNumbers: readonly number[];
@@ -23,8 +23,11 @@ interface ShardVersions {
 }
 
 /**
- * The numbered history of the cluster's shard layouts, which users see as configurations. It is stored in system keys,
- * with one key for each shard and each layout in which that shard changed.
+ * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard; the API calls
+ * it a `Configuration`.
+ *
+ * The history is stored in the cluster's metadata (system keys). Each layout has one marker key, and one further key
+ * for each shard that changed in it.
  */
 export class LayoutHistory {
   readonly #systemKeys: SystemKeys;
@@ -114,7 +117,7 @@ export class LayoutHistory {
   }
 
   /** Returns all stored versions, ordered by shard and then by layout number. */
-  async #scanVersions(): Promise<readonly (readonly [shard: number, number: number, text: string])[]> {
+  async #scanVersions(): Promise<readonly (readonly [shard: number, layoutNumber: number, json: string])[]> {
     const stored = [...(await this.#systemKeys.scan(SHARD_PREFIX))];
     return stored.map(([key, json]) => {
       const [, shard, latestNumber] = key.split('/');

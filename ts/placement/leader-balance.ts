@@ -8,7 +8,8 @@ export class LeaderBalance implements BalancedResource {
   readonly #candidates = new MoveCandidatesByNode();
 
   constructor(targets: readonly TargetPlacement[]) {
-    // Candidates that are added last move first, so add shards whose leader changes anyway last.
+    // The shards that are added last are moved first. Shards whose leader changes anyway are the cheapest to move, so
+    // they are added in the second pass.
     for (const leaderChanges of [false, true]) {
       for (const target of targets) {
         const { leader, shard } = target;

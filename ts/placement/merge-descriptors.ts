@@ -1,11 +1,12 @@
 import type { ShardDescriptor } from '../proto/control-messages.js';
 
 /**
- * Merges two descriptors of the same shard.
+ * Merges two descriptors of the same shard, such as a cached one and a received one. A descriptor lists a shard's key
+ * range, members, leader and size.
  *
- * Each group of fields has its own order: the leader and members by term and then configuration index, the size by log
- * index, and the end key only decreases. The merge is therefore commutative and idempotent, and nodes converge
- * regardless of message order or duplicates.
+ * The leader and members come from the descriptor with the higher term, and then the higher configuration index. The
+ * size comes from the one with the higher log index. The smaller end key wins, because splits only shrink a range. The
+ * merge is therefore commutative and idempotent, and nodes converge regardless of message order or duplicates.
  */
 export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardDescriptor {
   // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so

@@ -1,7 +1,10 @@
 import type { CandidateNode } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
-/** The shards whose replica or leadership can be moved off one node. */
+/**
+ * The shards whose replica or leadership the placement planner (balance.ts) can move off one node. Each shard is
+ * represented by its `TargetPlacement`, its planned nodes and leader.
+ */
 export class MoveCandidates implements Iterable<TargetPlacement> {
   readonly #targets: TargetPlacement[] = [];
   #cursor = 0;
@@ -27,7 +30,7 @@ export class MoveCandidates implements Iterable<TargetPlacement> {
     this.#targets.push(target);
   }
 
-  /** Takes constant time for the shard at which the last iteration stopped. */
+  /** Removes a shard. This takes constant time for the shard at which the last iteration stopped. */
   remove(target: TargetPlacement): void {
     const index = this.#targets[this.#cursor] === target ? this.#cursor : this.#targets.indexOf(target);
     const last = this.#targets.pop();

@@ -1,4 +1,5 @@
-// Turns a plan into placement commands. Only a few shards move at a time, and a started move runs to completion.
+// Turns the planner's result (plan.ts) into commands for shard leaders: move the shard to these nodes, or transfer its
+// leadership. Only a few shards move at a time, and a started move runs to completion.
 
 import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
 import { areSameNodes } from '../proto/placement.js';
@@ -59,7 +60,7 @@ export class MoveScheduler {
       if (to !== undefined) commands.push({ type: 'place', group, nodes: to, confIndex });
     }
     for (const [group, node] of leaders)
-      if (!this.#activeMoves.has(group)) commands.push({ type: 'lead', group, node });
+      if (!this.#activeMoves.has(group)) commands.push({ type: 'transferLeadership', group, node });
     return commands;
   }
 
@@ -82,13 +83,14 @@ export class MoveScheduler {
     const allHealthy = (to: readonly number[]): boolean =>
       nodes.every((node) => node.isHealthy || !to.includes(node.id));
     const groupsWithLearners = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
-    // A shard without a leader cannot move.
+    // A shard without a leader cannot move, so its move does not count toward the concurrency limit.
     const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
     const isProgressing = (group: number, move: Move): boolean =>
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     for (const [group, to] of placements) {
       const progressing = [...this.#activeMoves].filter(([other, move]) => isProgressing(other, move));
       const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []); // An active move keeps its start time.
+      // A shard with learners is already partly moved, so it may continue regardless of the limit.
       if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group)))
         this.#activeMoves.set(group, { to, startedAt: nowMs });
     }

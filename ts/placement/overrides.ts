@@ -1,9 +1,11 @@
+// Placement overrides are an operator's choices for shards: their nodes, their leader and the replication factor. The
+// placement controller, which runs on one elected node, stores them in the cluster's metadata (system keys).
 import { EraftError } from '../base/errors.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { type SystemKeys, zeroPad } from './system-keys.js';
 
 const REPLICATION_FACTOR_KEY = 'setting/replicas';
-const FENCE_PREFIX = 'edition/';
+const FENCE_PREFIX = 'fence/';
 const FENCE_KEYS_KEPT = 1_000;
 
 // SAFETY: a write from a deposed controller, or one that timed out, may still be in flight.
@@ -12,6 +14,7 @@ const FENCE_KEYS_KEPT = 1_000;
 //          first does the same with an empty write. A delayed write then finds that its fence key exists, and fails.
 // Assumes: no write stays in flight while FENCE_KEYS_KEPT later writes complete.
 // Tested:  test/placement/overrides.test.ts
+/** Writes system keys so that a delayed write cannot overwrite a later one. */
 class FencedWriter {
   /** True after a failed write, when the stored keys may differ from the cached values. */
   needsReload = false;

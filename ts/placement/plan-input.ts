@@ -1,4 +1,4 @@
-// The planner's view of nodes and shards.
+// The input of the placement planner (plan.ts), which decides which nodes hold and lead each shard.
 
 export interface PlanNode {
   readonly id: number;
@@ -22,7 +22,10 @@ export interface PlanShard {
   readonly nodes: readonly number[];
   /** The current leader's node, or zero if there is no leader. */
   readonly leader: number;
-  /** The nodes that must hold the shard, or null if any will do. Removed or unhealthy ones are substituted. */
+  /**
+   * The nodes that must hold the shard, or null if the planner may choose. The planner substitutes other nodes for
+   * removed or unhealthy ones.
+   */
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly preferredLeader?: number | undefined;

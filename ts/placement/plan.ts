@@ -43,7 +43,8 @@ export function planPlacement(
     .sort((a, b) => a.group - b.group)
     .map((shard) => new TargetPlacement(shard, candidates, replicationFactor));
   for (const target of targets) target.chooseNodes(candidates);
-  balance(candidates, new ReplicaBalance(targets, candidates, true)); // First, only moves that copy no additional data.
+  // The first pass (`noExtraCopies`) allows only moves that copy no additional data.
+  balance(candidates, new ReplicaBalance(targets, candidates, true));
   balance(candidates, new ReplicaBalance(targets, candidates, false));
   for (const target of targets) target.chooseLeader();
   balance(candidates, new LeaderBalance(targets));

@@ -3,7 +3,10 @@ import { type CandidateNode, type CandidateNodes, colocationPenalty } from './ca
 import { type MoveCandidates, MoveCandidatesByNode } from './move-candidates.js';
 import type { TargetPlacement } from './target-placement.js';
 
-/** Replicas as a resource for `balance`. A replica may move to any healthy node with no higher colocation penalty. */
+/**
+ * Replicas as a resource for `balance` (balance.ts). A replica may move to any healthy node on which its colocation
+ * penalty, the cost of sharing a machine or zone with the shard's other replicas, is no higher.
+ */
 export class ReplicaBalance implements BalancedResource {
   readonly #candidates = new MoveCandidatesByNode();
   /** Healthy nodes only. */
@@ -22,7 +25,8 @@ export class ReplicaBalance implements BalancedResource {
       else zone.push(node);
     }
     const movable = noExtraCopies ? targets.filter((target) => target.nodes !== target.currentNodes) : targets;
-    // Candidates that are added last move first. Add leaders first, because moving one requires a leadership transfer.
+    // The shards that are added last are moved first. Leader replicas are added in the first pass, because moving one
+    // also requires a leadership transfer.
     for (const leaderPass of [true, false]) {
       for (const target of movable) {
         for (const node of target.nodes) {

@@ -5,12 +5,15 @@ import { DescriptorDigest } from './digest.js';
 import { mergeDescriptors } from './merge-descriptors.js';
 
 /**
- * The id of the first user shard. It is the only shard that is split off the meta group, and it takes all user keys.
+ * The group id of the first shard. The meta group (group 1) holds cluster metadata, and also all user keys until the
+ * first split, which moves them all to this shard.
  */
 export const FIRST_SHARD = 2;
 
 /**
- * A node's cache of shard descriptors. Descriptor broadcasts update it, and anti-entropy repairs missed updates.
+ * A node's cache of shard descriptors, each of which lists a shard's key range, members and leader. Shard leaders
+ * broadcast changed descriptors, and nodes repair missed updates by comparing digests (anti-entropy). Keys are latin1
+ * strings, and an end key of '' means unbounded.
  *
  * Splits only shrink key ranges, so a shard ends where the next one starts, even if its cached end is stale. Each split
  * adds a group, so the number of known groups serves as the version of the `ShardMap` that clients receive.
@@ -22,7 +25,7 @@ export class ShardMapCache {
   /** The same descriptors, with `leader` set to zero if that node is unreachable or has stepped down. */
   readonly #localView = new Map<number, ShardDescriptor>();
   readonly #reachableNodes: Set<number>;
-  /** The cached result of `shards`. Null if it must be recomputed, as for the next two fields. */
+  /** This and the next two fields cache the getters of the same names. Null if the value must be recomputed. */
   #shards: readonly ShardDescriptor[] | null = null;
   #isComplete: boolean | null = null;
   #map: ShardMap | null = null;
@@ -87,7 +90,9 @@ export class ShardMapCache {
     this.#refreshShardsLedBy(node);
   }
 
-  /** Marks a node as reachable, and restores it as the leader of its shards. It broadcasts any changes itself. */
+  /**
+   * Marks a node as reachable. The shards that it led appear with it as leader again, until a newer descriptor arrives.
+   */
   onNodeReachable(node: number): void {
     this.#reachableNodes.add(node);
     this.#refreshShardsLedBy(node);
@@ -117,14 +122,17 @@ export class ShardMapCache {
   }
 
   /**
-   * Returns whether `group` has a smaller range in this cache than in the map of a sender that lists `neighbor` as the
-   * next shard. See `readNeighbor`.
+   * Returns whether `group` has been split since the sender of a request fetched its shard map, so that the request may
+   * be misrouted.
+   *
+   * @param neighbor - The group that follows `group` in the sender's map. It equals `group` for the last shard, and is
+   *   zero if the sender did not set it.
    */
   hasSplit(group: number, neighbor: number): boolean {
     const descriptor = this.#localView.get(group);
     if (descriptor === undefined || neighbor === 0) return false;
-    if (descriptor.system) return true;
-    if (descriptor.end === '') return false;
+    if (descriptor.system) return true; // The meta group has handed all user keys to the first shard.
+    if (descriptor.end === '') return false; // The shard still extends to the end of the key space.
     const isShorter = neighbor === group || descriptor.end < (this.#localView.get(neighbor)?.start ?? '');
     return isShorter && this.shardOf(descriptor.end)?.group !== group;
   }
@@ -159,8 +167,8 @@ export class ShardMapCache {
   }
 
   /**
-   * If two descriptors have the same start key, the newer group wins: it took over all keys of the older one, whose
-   * descriptor is stale.
+   * Returns the shards that hold user keys, in key order. If two descriptors have the same start key, the newer group
+   * wins: it took over all keys of the older one, whose descriptor is stale.
    */
   #sortShards(): readonly ShardDescriptor[] {
     const byStart = new Map<string, ShardDescriptor>();

@@ -1,17 +1,21 @@
-// The conditions under which a requested split is rejected.
+// The conditions under which the placement controller rejects a split. A shard's leader requests an automatic split
+// when the shard exceeds a limit on its size or its load.
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import type { AutoSplitRequest } from '../proto/placement.js';
 import type { SplitLimits } from '../proto/splitting.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
 
-/** Load is temporary but splits are permanent, so load-based splits are capped. This many per node spread any load. */
+/**
+ * The maximum number of load-based splits per healthy node. Load is temporary but splits are permanent, and this many
+ * shards per node are enough to spread any load.
+ */
 const LOAD_SPLITS_PER_NODE_MAX = 4;
 
 export interface SplitContext {
   readonly shards: readonly ShardDescriptor[];
   readonly nodes: readonly PlanNode[];
-  /** The members of the meta group. */
+  /** The members of the meta group, which are all nodes of the cluster. */
   readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
   readonly replicationFactor: number;
   readonly limits: SplitLimits;

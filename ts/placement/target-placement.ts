@@ -8,7 +8,12 @@ import type { PlanShard } from './plan-input.js';
 
 const NO_NODES: readonly CandidateNode[] = [];
 
-/** The planned nodes and leader of one shard. The planner refines it step by step. */
+/**
+ * The planned nodes and leader of one shard. The placement planner (plan.ts) refines it step by step.
+ *
+ * An operator may pin a shard to certain nodes, or set its preferred leader. Otherwise nodes are chosen for a low
+ * colocation penalty, the cost of replicas sharing a machine or zone.
+ */
 export class TargetPlacement {
   readonly shard: PlanShard;
   /** The nodes that have a replica now and are not leaving the cluster. */
@@ -80,6 +85,7 @@ export class TargetPlacement {
     return best !== null;
   }
 
+  /** Moves a planned replica. Without `from` it only adds one, and without `to` it only removes one. */
   replaceNode(from: CandidateNode | undefined, to: CandidateNode | undefined): void {
     const updated = this.#nodes.filter((node) => node !== from);
     if (to !== undefined) updated.push(to);

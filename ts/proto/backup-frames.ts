@@ -12,8 +12,8 @@ export interface BackupRequest {
   /** Counts from 0. The last index may be repeated if its response was lost. */
   readonly chunkIndex: number;
   /**
-   * Used between nodes, to fetch the frame's shard from this cross-shard snapshot. Zero requests a new backup of all
-   * shards.
+   * Zero requests a new backup of all shards. Between nodes, a nonzero id requests only the shard in the frame header,
+   * as of that cross-shard snapshot (a point-in-time view of several shards).
    */
   readonly crossShardSnapshotId?: number;
 }
@@ -34,9 +34,9 @@ export function encodeBackupRequest(
   const builder = new Builder(64);
   wire.BackupRequest.startBackupRequest(builder);
   wire.BackupRequest.addBackup(builder, BigInt(backup));
-  wire.BackupRequest.addReplica(builder, node);
-  wire.BackupRequest.addPart(builder, chunkIndex);
-  wire.BackupRequest.addCut(builder, BigInt(crossShardSnapshotId));
+  wire.BackupRequest.addNode(builder, node);
+  wire.BackupRequest.addChunkIndex(builder, chunkIndex);
+  wire.BackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
   builder.finish(wire.BackupRequest.endBackupRequest(builder));
   return encodeFrame(FRAME.backup, group, 0, 0, builder.asUint8Array());
 }
@@ -50,7 +50,7 @@ export function encodeBackupReply(reply: BackupReply, group: number, request: nu
   const builder = new Builder(reply.data.length + 64);
   const data = wire.BackupReply.createDataVector(builder, reply.data);
   wire.BackupReply.startBackupReply(builder);
-  wire.BackupReply.addReplica(builder, reply.node);
+  wire.BackupReply.addNode(builder, reply.node);
   wire.BackupReply.addData(builder, data);
   builder.finish(wire.BackupReply.endBackupReply(builder));
   return encodeFrame(FRAME.backupChunk, group, request, 0, builder.asUint8Array());
@@ -71,7 +71,7 @@ export interface Compaction {
    * `'running'` while the snapshot is being written, then `'done'` or `'failed'`. `'unreachable'` if the node did not
    * respond.
    */
-  readonly state: 'making' | 'made' | 'failed' | 'unreachable';
+  readonly state: 'running' | 'done' | 'failed' | 'unreachable';
   /** The last log index in the snapshot. Present if `state` is `'done'`. */
   readonly index?: number;
   /** The size of the snapshot in bytes. Present if `state` is `'done'`. */
@@ -80,6 +80,7 @@ export interface Compaction {
   readonly problem?: string;
 }
 
+/** @param jobId - Identifies the compaction. The client repeats the request with the same id to poll its progress. */
 export function encodeCompactRequest(job: number): Uint8Array {
   const builder = new Builder(64);
   wire.CompactRequest.startCompactRequest(builder);

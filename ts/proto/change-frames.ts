@@ -1,4 +1,5 @@
-// Codecs for ChangeRequest and ChangePage, with which a watch reads a group's change log page by page.
+// Codecs for ChangeRequest and ChangePage, with which a watch reads a change log page by page. A change log lists the
+// recent changes to the keys of one shard, which is identified by the id of its Raft group.
 
 import { Builder } from 'flatbuffers';
 import { LIMITS } from '../base/limits.js';
@@ -8,6 +9,7 @@ import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
+/** Change kinds. `touch` changes only a key's TTL, and `message` is a Redis pub/sub message. */
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
 const HEADER_BYTES = 24;
@@ -42,7 +44,7 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
   const builder = new Builder(256);
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
-  const nextUnsentKey = Wire.createUnsentVector(builder, request.nextUnsentKey);
+  const nextUnsentKey = Wire.createNextUnsentKeyVector(builder, request.nextUnsentKey);
   const cluster = builder.createString(request.cluster);
   builder.finish(
     Wire.createChangeRequest(
@@ -135,6 +137,7 @@ export class ChangeReader {
     return this.#body[this.#headerStart] ?? 0;
   }
 
+  /** 0 for an ordinary write, and 1 for expiry. Other values identify the Redis command that made the change. */
   get cause(): number {
     return this.#body[this.#headerStart + 1] ?? 0;
   }
@@ -150,9 +153,10 @@ export class ChangeReader {
 }
 
 /**
- * Decodes the entry that a `retainChanges` or a waiting `lock` command returns: the end of the change log, and the
- * shard's end key.
+ * Decodes the result of a `retainChanges` command, or of a `lock` command that has to wait. The result gives the
+ * current end of the change log, from which the client can start watching, and the shard's end key.
  *
+ * @param value - Encoded as `| group u32 | cluster id, 16 bytes | end key |`.
  * @throws ERAFT_BAD_REQUEST
  */
 export function decodeChangeLogEnd(

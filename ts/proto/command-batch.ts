@@ -1,6 +1,9 @@
-// Codec for CommandBatch, which holds the writes that one client made in one turn.
+// Codec for CommandBatch, which holds the writes that one client made in one event-loop turn. A batch carries a session
+// id and a sequence number, so that a retry is applied only once (Raft thesis, §6.3). Each command is a fixed-size
+// header, and its key and value are in a shared data section. A transaction is followed by its sub-commands.
 //
-// The FlatBuffer has a fixed layout, so encoding a batch takes three copies and no builder. Offsets within the body:
+// The FlatBuffer has a fixed layout, so a batch is encoded by copying bytes, without a builder. Offsets within the
+// body, where `->` marks a FlatBuffers offset and n is the number of headers:
 //
 // ```text
 // 0   root u32 = 20        24  session u64                    64  zero u32
@@ -70,7 +73,7 @@ export const BATCH_BYTES_EMPTY = HEADERS_OFFSET + 4;
 const TWO_POW_32 = 0x1_0000_0000;
 const NO_BYTES = new Uint8Array(0);
 
-/** A position in a `CommandBuffer`. It marks a boundary between calls, or a point to roll back to. */
+/** A position in a `CommandBuffer`. It marks where the commands of one API call end, or a point to roll back to. */
 export interface BatchPosition {
   readonly headerCount: number;
   readonly dataBytes: number;
@@ -206,7 +209,11 @@ export function generateSessionSecret(random?: Random): Uint8Array {
   return secret;
 }
 
-/** Writes the session fields into the body. They must be identical in every retry of the batch. */
+/**
+ * Writes the session fields into the body. They must be identical in every retry of the batch.
+ *
+ * @param acknowledged - The sequence number up to which the session's stored results may be discarded.
+ */
 export function stampSession(frame: Buffer, session: SessionCredentials, sequence: number, acknowledged: number): void {
   writeU64(frame, FRAME_HEADER_BYTES + 24, session.id);
   writeU64(frame, FRAME_HEADER_BYTES + 32, sequence);

@@ -1,5 +1,6 @@
-// Codecs for the hello, welcome, leader, status, error and close-read-snapshot frames. They are not on the hot path, so
-// they use the FlatBuffers builder.
+// Codecs for the hello, welcome, leader, status, error and close-read-snapshot frames. A client opens a connection with
+// a hello, and the node responds with a welcome. These frames are not on the hot path, so they use the FlatBuffers
+// builder.
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
@@ -86,7 +87,7 @@ export function encodeWelcome(welcome: Welcome): Uint8Array {
   wire.Welcome.addVersion(builder, welcome.version);
   wire.Welcome.addFeatures(builder, welcome.features);
   wire.Welcome.addCluster(builder, cluster);
-  wire.Welcome.addReplica(builder, welcome.node);
+  wire.Welcome.addNode(builder, welcome.node);
   wire.Welcome.addServer(builder, server);
   wire.Welcome.addKeyBytesMax(builder, welcome.keyBytesMax);
   wire.Welcome.addValueBytesMax(builder, welcome.valueBytesMax);
@@ -119,7 +120,7 @@ export function encodeLeader(leader: Leader, endpoints: string, group: number): 
   const endpointsOffset = builder.createString(endpoints);
   const address = builder.createString(leader.address);
   wire.Leader.startLeader(builder);
-  wire.Leader.addReplica(builder, leader.id);
+  wire.Leader.addNode(builder, leader.id);
   wire.Leader.addAddress(builder, address);
   wire.Leader.addEndpoints(builder, endpointsOffset);
   wire.Leader.addRemoved(builder, leader.removed === true);
@@ -136,13 +137,15 @@ export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: s
 
 export function encodeCloseReadSnapshot(snapshot: number, group: number, request: number): Uint8Array {
   const builder = new Builder(64);
-  wire.CloseView.startCloseView(builder);
-  wire.CloseView.addSnapshot(builder, BigInt(snapshot));
-  builder.finish(wire.CloseView.endCloseView(builder));
+  wire.CloseReadSnapshot.startCloseReadSnapshot(builder);
+  wire.CloseReadSnapshot.addSnapshot(builder, BigInt(snapshot));
+  builder.finish(wire.CloseReadSnapshot.endCloseReadSnapshot(builder));
   return encodeFrame(FRAME.closeReadSnapshot, group, request, 0, builder.asUint8Array());
 }
 
-/** Returns the id of the read snapshot to release. */
+/**
+ * Returns the id of the read snapshot to release. A read snapshot is the fixed state from which a scan reads its pages.
+ */
 export function decodeCloseReadSnapshot(body: Uint8Array): number {
   return new TableReader(body).u64(0);
 }
@@ -161,9 +164,10 @@ export function decodeStatusReply(body: Uint8Array): string {
   return new TableReader(body).string(0, STATUS_BYTES_MAX);
 }
 
+/** Whether a failed write certainly had no effect or may have been applied. The index is the value on the wire. */
 const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'unknown'];
 
-/** Encodes the error response to `request`. The error's `cause` is not sent. */
+/** Encodes the error response to a request. The error's `cause` is not sent. */
 export function encodeError(error: EraftError, group: number, request: number): Uint8Array {
   const builder = new Builder(256);
   const message = builder.createString(truncateMessage(error.message));

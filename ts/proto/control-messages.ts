@@ -1,5 +1,8 @@
-// Codec for control messages, which nodes exchange about groups outside the Raft protocol. They are infrequent, so they
-// are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
+// Codec for control messages, which nodes exchange about Raft groups outside the Raft protocol. They are infrequent, so
+// they are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
+//
+// Each shard is one Raft group. The meta group is the first one, and stores the cluster's metadata in system keys. An
+// idle group quiesces: it stops ticking and sending heartbeats until there is work again.
 
 import { UINT32_MAX } from '../base/limits.js';
 import { isBoolean, isListOf, isNonNegativeInteger, isOptional, isString, type Validator } from './json-validators.js';
@@ -34,46 +37,46 @@ export interface ShardDescriptor {
 
 export type ControlMessage =
   /** To a leader: the sender received a Raft message for a replica that it does not have. */
-  | { readonly type: 'absent'; readonly group: number }
+  | { readonly type: 'replicaMissing'; readonly group: number }
   /** To a leader: the sender has created the replica, which is still empty. */
-  | { readonly type: 'here'; readonly group: number }
+  | { readonly type: 'replicaCreated'; readonly group: number }
   /**
    * Asks the receiver to create a replica. `conf` is the base64-encoded configuration at log index `index`, and `start`
    * is the shard's start key.
    */
   | {
-      readonly type: 'summons';
+      readonly type: 'createReplica';
       readonly group: number;
       readonly replica: number;
       readonly isVoter: boolean;
       readonly index: number;
-      readonly confIndex: string;
+      readonly conf: string;
       readonly start: string;
     }
   /** This replica was removed from the group, as were all earlier replicas of the group on the same node. */
-  | { readonly type: 'gone'; readonly group: number; readonly replica: number }
+  | { readonly type: 'replicaRemoved'; readonly group: number; readonly replica: number }
   /** Asks whether this replica is still a member of the group. */
-  | { readonly type: 'whether'; readonly group: number; readonly replica: number }
+  | { readonly type: 'checkMembership'; readonly group: number; readonly replica: number }
   /** This replica has lost its durable state and has stopped. The group must continue without it. */
-  | { readonly type: 'lost'; readonly group: number; readonly replica: number }
+  | { readonly type: 'replicaLost'; readonly group: number; readonly replica: number }
   /** An idle leader, whose log is committed up to `index`, asks a follower to quiesce. The follower confirms it. */
-  | { readonly type: 'rest' | 'rests'; readonly group: number; readonly term: number; readonly index: number }
+  | { readonly type: 'quiesce' | 'quiesced'; readonly group: number; readonly term: number; readonly index: number }
   /** To a leader: a follower has unquiesced because of an election, and needs heartbeats again. */
-  | { readonly type: 'woken'; readonly group: number }
-  | ({ readonly type: 'shard' } & ShardDescriptor)
+  | { readonly type: 'unquiesce'; readonly group: number }
+  | ({ readonly type: 'descriptor' } & ShardDescriptor)
   /**
    * Anti-entropy: hash sums over the sender's shard map (ts/placement/digest.ts). `group` is the meta group. A single sum
    * covers the whole map. If it differs, the receiver replies with one sum per bucket, and is then sent the descriptors
    * of the buckets that differ.
    */
-  | { readonly type: 'known'; readonly group: number; readonly sums: readonly number[] }
+  | { readonly type: 'digest'; readonly group: number; readonly sums: readonly number[] }
   /**
-   * The number of nodes that the sender cannot reach, among the members of the configuration at log index `conf`
+   * The number of nodes that the sender cannot reach, among the members of the configuration at log index `confIndex`
    * (ts/multiraft/peers/partial-partition.ts). `group` is the meta group.
    */
-  | { readonly type: 'misses'; readonly group: number; readonly confIndex: number; readonly count: number }
+  | { readonly type: 'unreachableCount'; readonly group: number; readonly confIndex: number; readonly count: number }
   /** The sender receives nothing from the receiver, which must reconnect. */
-  | { readonly type: 'unheard'; readonly group: number }
+  | { readonly type: 'reconnect'; readonly group: number }
   /**
    * To a leader: move the keys from `key` upwards to the new group `id`. If `end` is set, split only if the shard still
    * ends there.
@@ -88,11 +91,11 @@ export type ControlMessage =
     }
   /**
    * To a leader: place the shard on exactly these nodes, provided that its configuration is still the one at log index
-   * `conf`.
+   * `confIndex`.
    */
   | { readonly type: 'place'; readonly group: number; readonly nodes: readonly number[]; readonly confIndex: number }
   /** To a leader: transfer leadership to this node. */
-  | { readonly type: 'lead'; readonly group: number; readonly node: number };
+  | { readonly type: 'transferLeadership'; readonly group: number; readonly node: number };
 
 const MESSAGES_PER_FRAME_MAX = 4_096;
 const FRAME_BYTES = 1024 * 1024;
@@ -146,23 +149,23 @@ const isNodeList = isListOf(isUint32Id, NODES_MAX);
 const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
 
 const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
-  absent: {},
-  here: {},
-  summons: {
+  replicaMissing: {},
+  replicaCreated: {},
+  createReplica: {
     replica: isId,
     isVoter: isBoolean,
     index: isNonNegativeInteger,
     conf: isString(CONF_LENGTH_MAX),
     start: isKey,
   },
-  gone: { replica: isId },
-  whether: { replica: isId },
-  lost: { replica: isId },
-  rest: { term: isNonNegativeInteger, index: isNonNegativeInteger },
-  rests: { term: isNonNegativeInteger, index: isNonNegativeInteger },
-  woken: {},
-  unheard: {},
-  shard: {
+  replicaRemoved: { replica: isId },
+  checkMembership: { replica: isId },
+  replicaLost: { replica: isId },
+  quiesce: { term: isNonNegativeInteger, index: isNonNegativeInteger },
+  quiesced: { term: isNonNegativeInteger, index: isNonNegativeInteger },
+  unquiesce: {},
+  reconnect: {},
+  descriptor: {
     ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
     ...{
       nodes: isNodeList,
@@ -174,11 +177,11 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     },
     origin: isOptional(isOrigin),
   },
-  known: { sums: isSumList },
-  misses: { conf: isNonNegativeInteger, count: isNonNegativeInteger },
+  digest: { sums: isSumList },
+  unreachableCount: { confIndex: isNonNegativeInteger, count: isNonNegativeInteger },
   split: { id: isUint32Id, key: isKey, end: isOptional(isKey), origin: isOptional(isOrigin) },
-  place: { nodes: isNodeList, conf: isNonNegativeInteger },
-  lead: { node: isUint32Id },
+  place: { nodes: isNodeList, confIndex: isNonNegativeInteger },
+  transferLeadership: { node: isUint32Id },
 };
 
 function isControlMessage(message: unknown): message is ControlMessage {

@@ -1,5 +1,7 @@
-// Codecs for cross-shard snapshots, which are point-in-time views of several shards. Requests and replies are JSON.
-// Keys are hex strings, which sort in the same order as their bytes.
+// Codecs for cross-shard snapshots, which are point-in-time views of several shards. A client opens one on any node,
+// which becomes its coordinator and has each shard's leader pin a RocksDB snapshot (see ts/kv/cross-shard-snapshot).
+//
+// Requests and replies are JSON. Keys are hex strings, which sort in the same order as their bytes.
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -14,7 +16,7 @@ export interface HexKeyRange {
   readonly end: string;
 }
 
-/** A shard's key range at the time of the snapshot, and the node that has pinned its read snapshot. */
+/** A shard's key range at the time of the snapshot, and the node that has pinned its data. */
 export interface PinnedShard extends HexKeyRange {
   readonly group: number;
   readonly node: number;
@@ -24,23 +26,29 @@ export interface CrossShardSnapshot {
   readonly id: number;
   /** Sorted by key. */
   readonly shards: readonly PinnedShard[];
-  /** Set in replies to a step: the number of nodes that recently started snapshots on the responding node. */
+  /**
+   * Set in replies to a `SnapshotStep`: the number of nodes that recently coordinated snapshots on the responding node.
+   */
   readonly activeCoordinators?: number;
 }
 
 /** The reply to requests that return no data. */
 export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
 
-/** A step that a snapshot's coordinator sends to the leaders of its shards. */
+/**
+ * A step that a snapshot's coordinator sends to the leaders of its shards. `drain` waits until no cross-shard
+ * transaction holds locks, `pin` takes the RocksDB snapshot, and `validate` checks that it is still valid. `renew`
+ * keeps it pinned for longer, and `drop` releases it.
+ */
 export type SnapshotStep =
   | { readonly type: 'drain'; readonly id: number; readonly shards: readonly PinnedShard[] }
-  | { readonly type: 'pin' | 'confirm' | 'keep' | 'drop'; readonly id: number };
+  | { readonly type: 'pin' | 'validate' | 'renew' | 'drop'; readonly id: number };
 
 export type CrossShardSnapshotRequest =
   /** `isShortLived` marks a snapshot that serves only one round of point reads. */
   | { readonly type: 'open'; readonly ranges: readonly HexKeyRange[]; readonly isShortLived: boolean }
   | { readonly type: 'close'; readonly id: number; readonly isShortLived: boolean }
-  | { readonly type: 'look' }
+  | { readonly type: 'probe' }
   | SnapshotStep;
 
 export const toHex = (key: Bytes): string => Buffer.from(key).toString('hex');
@@ -82,10 +90,10 @@ const isSnapshot = hasFields({
 
 const REQUEST_VALIDATORS = new Map<unknown, Validator>([
   ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean })],
-  ['look', hasFields({})],
+  ['probe', hasFields({})],
   ['drain', isSnapshot],
   ['close', hasFields({ id: isNonNegativeInteger, isShortLived: isBoolean })],
-  ...['pin', 'confirm', 'keep', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
+  ...['pin', 'validate', 'renew', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
 ]);
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
@@ -129,8 +137,8 @@ function sanitizeRequest(request: CrossShardSnapshotRequest): CrossShardSnapshot
       };
     case 'close':
       return { type: 'close', id: request.id, isShortLived: request.isShortLived };
-    case 'look':
-      return { type: 'look' };
+    case 'probe':
+      return { type: 'probe' };
     case 'drain':
       return { type: 'drain', ...sanitizeSnapshot(request) };
     default:

@@ -1,4 +1,6 @@
-// Reads the entries of a ReadResult or a ScanPage in one pass.
+// Reads the entries of a ReadResult or a ScanPage in one pass. An entry is a key with its value and revision. Each has
+// a header, `| value length u32 | key length and flags u32 | revision u64 |`, and the keys and values follow each other
+// in a separate data vector.
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { u32At } from './integers.js';

@@ -13,7 +13,8 @@ import { malformed } from './table-reader.js';
 export const FRAME_HEADER_BYTES = 16;
 
 /**
- * The meta group, which holds all keys until the first split. Frames that do not address keys use this group id too.
+ * The id of the meta group: the cluster's first Raft group, which stores cluster metadata, and all keys until the first
+ * split. Frames that do not address keys use this group id too.
  */
 export const META_GROUP = 1;
 
@@ -57,6 +58,7 @@ export const FRAME = {
 /** The header of a frame. A frame is one WebSocket message, or one call on the in-process transport. */
 export interface FrameHeader {
   readonly kind: number;
+  /** The Raft group, and therefore the shard, that the frame addresses. */
   readonly group: number;
   /** An id that the client chooses and the response repeats. Zero in unsolicited frames. */
   readonly request: number;
@@ -105,8 +107,9 @@ export function readRequestId(frame: Uint8Array): number {
 }
 
 /**
- * Returns the group that follows the request's shard in the sender's shard map, which lets a node detect a stale route.
- * It is the shard's own group for the last shard, and zero if the sender did not set it.
+ * Returns the header's neighbor field: the group of the next shard in key order, according to the sender's shard map. A
+ * node compares it with its own map to detect that the sender has missed a split. For the last shard it is the shard's
+ * own group, and it is zero if the sender did not set it.
  */
 export function readNeighbor(frame: Uint8Array): number {
   return u32At(frame, 0) >>> 8;

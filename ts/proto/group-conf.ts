@@ -1,4 +1,6 @@
-// Codec for a group's configuration, which is the payload of a configuration entry (ConfState in proto/command.fbs).
+// Codec for a Raft group's configuration, which is the payload of a configuration entry (ConfState in
+// proto/command.fbs). Each shard is one group. The meta group is the first one, and the others are created by splitting
+// a parent group.
 import { Builder } from 'flatbuffers';
 import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
@@ -14,7 +16,10 @@ import {
 } from './splitting.js';
 import { malformed, TableReader } from './table-reader.js';
 
-/** Role bits. In a joint configuration, a member that votes in both halves has both `voter` and `outgoing`. */
+/**
+ * Role bits. In a joint configuration, `voter` marks the new voters and `outgoing` the old ones, so a member can have
+ * both.
+ */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
 const ROLES: readonly number[] = [1, 2, 3, 4];
 
@@ -34,13 +39,13 @@ export interface GroupConf {
   readonly nextId: number;
   /** The target number of voters. A group with fewer members has fewer voters. */
   readonly voters: number;
-  /** The active feature level. It never decreases. */
+  /** The version of replicated behaviour that all nodes support, like etcd's cluster version. It never decreases. */
   readonly level: FeatureLevel;
-  /** The parent group, in the initial configuration of a split child. Zero in all other configurations. */
+  /** In the first configuration of a group that a split created, the id of the parent group. Otherwise zero. */
   readonly parent: number;
   /**
-   * The split limits that an operator has set (meta group only). They are stored here because there are no system keys
-   * before the first split.
+   * The split limits that an operator has set (meta group only). They are stored here because the meta group cannot
+   * store them as keys before the first split.
    */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   /** The split that created this group. Absent for the meta group. */
@@ -52,6 +57,7 @@ export const MEMBERS_MAX = 128;
 const ADDRESS_BYTES_MAX = 256;
 export const VOTERS_MAX = 31;
 const VOTERS_DEFAULT = 3;
+/** The wire value of a split limit that is disabled (null). Zero means that the limit was not set. */
 const NO_LIMIT = Number.MAX_SAFE_INTEGER;
 const NO_UID = '0'.repeat(16);
 const VERSION_LENGTH_MAX = 64;
@@ -73,7 +79,7 @@ export function confStateOf({ members }: GroupConf): ConfState {
   return { voters: idsWithRole(ROLE.voter), outgoing: idsWithRole(ROLE.outgoing), learners: idsWithRole(ROLE.learner) };
 }
 
-/** Returns `group` with the roles of the given Raft configuration. Members that have no role in it are dropped. */
+/** Returns `conf` with the roles of the given Raft configuration. Members that have no role in it are dropped. */
 export function withRoles(group: GroupConf, { voters, outgoing, learners }: ConfState): GroupConf {
   const roleOf = (id: ReplicaId): number =>
     (voters.includes(id) ? ROLE.voter : 0) +
@@ -99,7 +105,7 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
   const originFields = [
     origin?.from ?? 0,
-    SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'),
+    SPLIT_CAUSES.indexOf(origin?.by ?? 'manual'),
     BigInt(origin?.limit ?? 0),
   ] as const;
   builder.finish(

@@ -1,4 +1,5 @@
-// Growable buffers, which calls append to during a turn and which are copied into frames at the end of the turn.
+// Growable buffers in which a client collects its requests during one event-loop turn. At the end of the turn, their
+// contents are copied into frames.
 import type { Bytes } from '../base/bytes.js';
 
 /** A growable byte buffer. It is reused, so appending allocates nothing once the buffer is large enough. */

@@ -1,16 +1,16 @@
 // Codec for frames whose body is one JSON object. They carry infrequent requests that have many variants.
 import { Builder } from 'flatbuffers';
 import { encodeFrame } from './frame.js';
-import { Members } from './generated/client/members.js';
+import { JsonBody } from './generated/client/json-body.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** Encodes a whole frame whose body is `content`. */
 export function encodeJson(content: object, kind: number, group: number, request: number): Uint8Array {
   const builder = new Builder(512);
   const json = builder.createString(JSON.stringify(content));
-  Members.startMembers(builder);
-  Members.addJson(builder, json);
-  builder.finish(Members.endMembers(builder));
+  JsonBody.startJsonBody(builder);
+  JsonBody.addJson(builder, json);
+  builder.finish(JsonBody.endJsonBody(builder));
   return encodeFrame(kind, group, request, 0, builder.asUint8Array());
 }
 

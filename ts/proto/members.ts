@@ -11,11 +11,14 @@ import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './spli
 import { malformed } from './table-reader.js';
 
 /** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
-export type ClusterKind = 'store' | 'engine';
+export type ClusterKind = 'store' | 'stateMachine';
 
-/** A change to the meta group's configuration. Every change is idempotent, so it can be retried. */
+/**
+ * A change to the configuration of the meta group, the Raft group whose members are the cluster's nodes. Every change
+ * is idempotent, so it can be retried.
+ */
 export type MembershipChange =
-  /** Adds a node with the directory id `uid` and the peer address `address`. */
+  /** Adds a node. `uid` is the random id of its data directory, and `address` is where its peers can reach it. */
   | ({
       readonly type: 'join';
       readonly uid: string;
@@ -67,13 +70,18 @@ export interface NodeInfo {
 
 export interface MembersReply {
   readonly cluster: string;
-  /** The bootstrap id, as 32 hex digits. A joining node must present it in its peer handshake. */
+  /**
+   * A hash of the cluster's name and initial node ids, as 32 hex digits. A joining node must present it in its peer
+   * handshake.
+   */
   readonly bootstrapId: string;
   /** The log index of the configuration entry that defines these members. */
   readonly index: number;
+  /** The lowest node id that has never been assigned. Zero if membership has never changed. */
   readonly nextId: number;
   /** The target number of voters. */
   readonly voters: number;
+  /** The version of replicated behaviour that all nodes support, like etcd's cluster version. */
   readonly level: FeatureLevel;
   /** The split limits that an operator has set. */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
@@ -141,7 +149,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
         type: 'join',
         ...(fields.id === undefined ? {} : { id: readInteger('id', UINT32_MAX) }),
         isRetry: fields.isRetry === true,
-        ...(fields.kind === 'engine' ? { kind: 'engine' } : {}),
+        ...(fields.kind === 'stateMachine' ? { kind: 'stateMachine' } : {}),
         uid: matchString(fields.uid, UID_PATTERN),
         address: matchString(fields.address, ADDRESS_PATTERN),
         version: matchString(fields.version, VERSION_PATTERN),

@@ -1,5 +1,8 @@
 // Codecs for the frames between nodes (proto/peer.fbs): the frame prefix, Raft messages and forwarded client frames.
-// The other frames are in peer-hello.ts and snapshot-frames.ts.
+// The other frames are in peer-hello.ts, snapshot-frames.ts and control-messages.ts.
+//
+// A frame has a fixed 24-byte prefix, a head and an optional tail. The head is the message, usually a FlatBuffer. The
+// tail is bulk data: log records (encoded log entries), a snapshot chunk or a client frame.
 //
 // ```text
 // 0        4             8          12     13        14     16         20           24

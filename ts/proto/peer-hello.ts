@@ -1,4 +1,8 @@
 // Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
+//
+// The handshake detects a node whose data was wiped or rolled back, which Raft cannot tolerate. A wiped data directory
+// has a new directory id (`uid`). A rolled-back one lacks an incarnation (the random id of one process start) that its
+// peers remember.
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
@@ -9,14 +13,14 @@ import { finishPeerFrame } from './peer-frame-builder.js';
 import { PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
-/** A directory id, as 16 hex digits. */
+/** A directory id: the random id that a data directory receives when it is created, as 16 hex digits. */
 export type Uid = string;
 
 /** The sender's identity, and the facts that it has recorded about the receiver. */
 export interface PeerHello {
   /** The sender's eraft version. */
   readonly version: string;
-  /** The highest feature level that the sender supports. */
+  /** The highest feature level (version of replicated behaviour) that the sender supports. */
   readonly levelMax: number;
   /** A hash of the cluster's name and initial node ids. Only nodes with the same bootstrap id can form a cluster. */
   readonly bootstrapId: string;
@@ -31,7 +35,7 @@ export interface PeerHello {
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
   readonly knownUid: Uid | null;
   readonly frameBytesMax: number;
-  /** The sender's current term in the meta group. */
+  /** The sender's current term in the meta group, the Raft group whose members are the cluster's nodes. */
   readonly term: number;
   /** True if the sender's log lost entries that it may have acknowledged. */
   readonly isLogDamaged: boolean;
@@ -44,8 +48,8 @@ export interface PeerHello {
   /** The receiver's incarnations that the sender has persisted, oldest first. At most `KNOWN_INCARNATIONS_MAX`. */
   readonly knownIncarnations: readonly string[];
   /**
-   * Echoes the last of the `knownIncarnations` that the receiver reported, to confirm that the sender's data directory
-   * went through it. Null if the receiver reported none, or the directory does not know it.
+   * The sender's confirmation that it was not rolled back: the last of the `knownIncarnations` in the receiver's hello,
+   * if the sender's data directory has a record of it. Null if it has none, or if the receiver listed none.
    */
   readonly confirmedIncarnation: string | null;
   /** The meta group's members, in the sender's committed and uncommitted configurations. */
@@ -84,21 +88,21 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.startHello(builder);
   Hello.addVersion(builder, version);
   Hello.addLevelMax(builder, hello.levelMax);
-  Hello.addFounders(builder, bootstrapId);
-  Hello.addReplica(builder, hello.node);
+  Hello.addBootstrapId(builder, bootstrapId);
+  Hello.addNode(builder, hello.node);
   Hello.addUid(builder, BigInt(`0x${hello.uid}`));
   Hello.addTo(builder, hello.to);
   Hello.addClientAddress(builder, clientAddress);
   Hello.addPeerAddress(builder, peerAddress);
-  Hello.addBlank(builder, hello.isUninitialized);
+  Hello.addUninitialized(builder, hello.isUninitialized);
   Hello.addKnownUid(builder, BigInt(`0x${hello.knownUid ?? NO_UID}`));
   Hello.addFrameBytesMax(builder, hello.frameBytesMax);
   Hello.addTerm(builder, BigInt(hello.term));
-  Hello.addDamaged(builder, hello.isLogDamaged);
+  Hello.addLogDamaged(builder, hello.isLogDamaged);
   Hello.addCluster(builder, cluster);
-  Hello.addBoot(builder, BigInt(`0x${hello.incarnation}`));
-  Hello.addKnownBoots(builder, knownIncarnations);
-  Hello.addContinues(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_UID}`));
+  Hello.addIncarnation(builder, BigInt(`0x${hello.incarnation}`));
+  Hello.addKnownIncarnations(builder, knownIncarnations);
+  Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_UID}`));
   Hello.addMembers(builder, members);
   Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
@@ -111,8 +115,8 @@ export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): U
   const reasonOffset = builder.createString(truncateReason(reason));
   RefusalTable.startRefusal(builder);
   RefusalTable.addCode(builder, ERRORS[code].wire);
-  RefusalTable.addAbout(builder, subjectNode);
-  RefusalTable.addWhy(builder, reasonOffset);
+  RefusalTable.addSubjectNode(builder, subjectNode);
+  RefusalTable.addReason(builder, reasonOffset);
   return finishPeerFrame(builder, RefusalTable.endRefusal(builder), PEER_FRAME.refusal);
 }
 

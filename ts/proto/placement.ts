@@ -13,14 +13,15 @@ import { malformed } from './table-reader.js';
  * `key` only checks whether a split would be allowed.
  */
 export interface AutoSplitRequest extends ExceededLimit {
-  readonly type: 'outgrown';
+  readonly type: 'autoSplit';
   readonly start: string;
   readonly end: string;
   readonly key: string;
 }
 
 /**
- * A request to the placement controller. Every request is idempotent, so it can be retried. Keys are base64-encoded.
+ * A request to the placement controller, which decides which nodes hold and lead each shard. Every request is
+ * idempotent, so it can be retried. Keys are base64-encoded.
  */
 export type PlacementRequest =
   /** Returns the current configuration, or the earlier one with the number `at`. */
@@ -109,7 +110,7 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
     case 'split':
       if (isKey(key)) return { type, key };
       throw malformed('the split key is not valid base64 or is too long');
-    case 'outgrown':
+    case 'autoSplit':
       if (!isKey(start) || !isKey(end) || !isKey(key))
         throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');

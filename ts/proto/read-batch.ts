@@ -1,7 +1,8 @@
-// Codecs for ReadBatch and ReadResult. A batch holds the point reads that one client made in one turn, and is served
-// from one consistent state.
+// Codecs for ReadBatch and ReadResult. A batch holds the point reads that one client made in one event-loop turn, and
+// is served from one consistent state.
 //
-// The FlatBuffer of a ReadBatch has a fixed layout. Offsets within the body:
+// The FlatBuffer of a ReadBatch has a fixed layout. Offsets within the body, where `->` marks a FlatBuffers offset and
+// n is the number of keys:
 //
 // ```text
 // 0   root u32 = 20        24  min_revision u64        40  consistency u8, 41 flags u8, 42 zero u16
@@ -18,13 +19,14 @@ import { u32At } from './integers.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /**
- * Read consistency levels. With `crossShardSnapshot`, the `minRevision` field holds the id of the snapshot to read
- * from.
+ * Read consistency levels. `crossShardSnapshot` reads from a point-in-time view of several shards, and the
+ * `minRevision` field then holds the id of that snapshot.
  */
 export const CONSISTENCY = { linearizable: 0, stale: 1, crossShardSnapshot: 2 } as const;
 /**
- * Read flags. With `absenceTokens`, an absent key's revision is a token that changes when the key is written. With
- * `pointInTime`, even a stale read is rejected while a cross-shard transaction has locked one of its keys.
+ * Read flags. With `absenceTokens`, an absent key is returned with a token in place of a revision, so that a second
+ * read can tell whether the key was written in between. With `pointInTime`, even a stale read is rejected while a
+ * cross-shard transaction has locked one of its keys.
  */
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 

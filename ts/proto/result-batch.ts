@@ -34,10 +34,11 @@ export class ResultReader {
   readonly firstRevision: number;
   /** The number of commands in the batch, excluding sub-commands. */
   readonly count: number;
+  /** The sequence number of the last batch that the client's session has applied. */
   readonly lastSequence: number;
   /**
-   * False if the response has no per-command results: either every command is a put or delete without `previous`, or
-   * `status` alone describes the outcome.
+   * False if the response has no per-command results. That is the case if `status` alone describes the outcome, or if
+   * all commands are puts and deletes that did not request the previous value.
    */
   readonly hasResults: boolean;
   readonly #table: TableReader;
@@ -113,7 +114,7 @@ export class ResultReader {
     return this.#table.bytes[this.#resultOffset] ?? 0;
   }
 
-  /** True if the result includes an entry. */
+  /** True if the result includes an entry: the value and revision of a key that exists. */
   get present(): boolean {
     return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & PRESENT) !== 0;
   }

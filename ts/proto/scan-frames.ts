@@ -7,8 +7,8 @@ import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /**
- * Special values of `ScanRequest.snapshot`: `none` reads the current state, and `open` opens a read snapshot. Any other
- * value is the id of an open read snapshot.
+ * Special values of `ScanRequest.snapshot`. `none` reads each page from the current state. `open` opens a read
+ * snapshot, a fixed state from which all pages are read. Any other value is the id of an open read snapshot.
  */
 export const SNAPSHOT = { none: 0, open: 1 } as const;
 

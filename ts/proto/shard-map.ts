@@ -50,6 +50,10 @@ export function mergeShardMaps(known: ShardMap, received: ShardMap): ShardMap {
     : { version: Math.max(known.version, received.version), shards };
 }
 
+/**
+ * Each shard is encoded as `| group u32 | prefix length u16 | suffix length u16 |`. Its start key is that prefix of the
+ * previous start key, followed by a suffix from the data vector.
+ */
 const HEADER_BYTES = 8;
 
 /** The limit on the total size of the decompressed start keys, so that a small frame cannot cause a huge allocation. */
@@ -79,7 +83,7 @@ export function encodeShardMap(map: ShardMap, group: number, request: number): U
   }
   const shards = builder.endVector();
   Wire.startShardMap(builder);
-  Wire.addNumber(builder, BigInt(map.version));
+  Wire.addVersion(builder, BigInt(map.version));
   Wire.addShards(builder, shards);
   Wire.addData(builder, data);
   builder.finish(Wire.endShardMap(builder));

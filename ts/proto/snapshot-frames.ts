@@ -1,9 +1,11 @@
-// Codecs for the frames that transfer a snapshot from a leader to a follower (proto/peer.fbs, docs/protocol.md).
+// Codecs for the frames that transfer a Raft snapshot from a leader to a follower (proto/peer.fbs, docs/protocol.md).
+// The leader sends an offer and then chunks, and the follower acknowledges them. peer-frames.ts describes a frame's
+// prefix, head and tail.
 
 import { Builder } from 'flatbuffers';
+import { SnapshotAck as AckTable } from './generated/peer/snapshot-ack.js';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
-import { SnapshotWant as AckTable } from './generated/peer/snapshot-want.js';
 import { finishPeerFrame } from './peer-frame-builder.js';
 import { PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
@@ -86,12 +88,12 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
 export function encodeSnapshotAck({ group, transfer, nextChunk, rejection }: SnapshotAck): Uint8Array {
   const builder = new Builder(128);
   const rejectionOffset = builder.createString(rejection.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
-  AckTable.startSnapshotWant(builder);
+  AckTable.startSnapshotAck(builder);
   AckTable.addTransfer(builder, BigInt(transfer));
   AckTable.addNext(builder, nextChunk);
-  AckTable.addRefused(builder, rejectionOffset);
+  AckTable.addRejection(builder, rejectionOffset);
   AckTable.addGroup(builder, group);
-  return finishPeerFrame(builder, AckTable.endSnapshotWant(builder), PEER_FRAME.snapshotAck, 0);
+  return finishPeerFrame(builder, AckTable.endSnapshotAck(builder), PEER_FRAME.snapshotAck, 0);
 }
 
 /** @throws ERAFT_BAD_REQUEST */

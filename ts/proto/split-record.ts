@@ -1,4 +1,5 @@
-// Codec for the payload of a split entry, which moves the parent group's keys from `key` upwards to a child group.
+// Codec for the payload of the log entry that splits a shard. The shard's Raft group, the parent, keeps the keys below
+// `key`, and a new child group receives the others.
 //
 // ```text
 // 0         1      4             8            12            16
@@ -10,7 +11,8 @@ export interface Split {
   /** The id of the child group. Never zero. */
   readonly group: number;
   /**
-   * The child's start key. If it is empty, the child takes all keys and the parent holds the system keys from then on.
+   * The child's start key. It is empty in a cluster's first split: the child takes all client keys, and the parent
+   * stores only cluster metadata from then on.
    */
   readonly key: Uint8Array;
   /** The child's initial configuration, as an encoded ConfState. */

@@ -30,7 +30,7 @@ export interface ShardOrigin {
   /** The id of the parent shard. */
   readonly from: number;
   /** The cause of the split: an operator's request (`'manual'`), or the `'size'` or `'load'` limit. */
-  readonly by: 'hand' | keyof SplitLimits;
+  readonly by: 'manual' | keyof SplitLimits;
   /** The value of the limit that the parent exceeded, in the unit of {@link SplitLimits}. Zero for a manual split. */
   readonly limit: number;
 }
@@ -44,7 +44,7 @@ export interface BlockedSplit extends ExceededLimit {
 }
 
 /** The index of each cause is its number in an encoded ConfState. */
-export const SPLIT_CAUSES: readonly ShardOrigin['by'][] = ['hand', 'size', 'load'];
+export const SPLIT_CAUSES: readonly ShardOrigin['by'][] = ['manual', 'size', 'load'];
 
 /** Validates the numeric value of a size or load limit. */
 export const isSplitLimit: Validator = (value) =>

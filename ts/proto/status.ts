@@ -1,4 +1,7 @@
 // The types of the cluster status, which is the JSON of a StatusReply. docs/protocol.md describes each field.
+//
+// The meta group is the Raft group that stores cluster metadata, and whose members are the cluster's nodes. A directory
+// id is the random id that a node's data directory receives when it is created.
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
@@ -21,8 +24,8 @@ export type NodeRole =
   | 'follower'
   | 'candidate'
   | 'preCandidate'
-  | 'blank'
-  | 'unknown'
+  | 'uninitialized'
+  | 'identityMismatch'
   | 'removed'
   | 'failed'
   | 'unreachable';
@@ -78,7 +81,7 @@ export interface NodeStatus {
   /** True if the node's disk is full. */
   readonly diskFull?: boolean;
   /** The number of shards that have a replica on this node. */
-  readonly shardsHeld?: number;
+  readonly shardReplicas?: number;
   /** The number of shards that this node leads. */
   readonly shardsLed?: number;
   /**
@@ -95,7 +98,7 @@ export interface NodeStatus {
   readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
   /** The node's eraft version. */
   readonly version?: string;
-  /** The highest feature level that the node supports. */
+  /** The highest feature level (version of replicated behaviour) that the node supports. */
   readonly featureLevelMax?: number;
   /** The address of the node's Redis listener. Absent if it has none. */
   readonly redisAddress?: string;
@@ -110,8 +113,8 @@ export interface NodeStatus {
   /** Health measurements, which `eraft doctor` evaluates. */
   readonly vitals?: Vitals;
   /**
-   * A lower bound on how far the node's clock is ahead of the responding node's, in milliseconds. Negative if it is
-   * behind.
+   * The offset of the node's clock from that of the node that collected the status, in milliseconds: positive if it is
+   * ahead, and negative if it is behind. The real offset is at least this large.
    */
   readonly clockAheadMs?: number;
   /** Newer versions of eraft may report additional fields. */

@@ -1,5 +1,6 @@
-// Encodes requests for system keys, whose keys and values are strings. The meta group holds system keys after the first
-// split. Only the `users` key also exists before it.
+// Encodes requests for system keys, which hold cluster metadata as strings and which clients cannot address. The meta
+// group (the cluster's first Raft group) stores them once the first split has moved the client keys out of it. Only the
+// `users` key also exists before that split.
 import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
@@ -86,7 +87,7 @@ function toRawCommand(command: SystemCommand): RawCommand {
 }
 
 /**
- * @param subCommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
+ * @param subcommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
  */
 function encodeBatch(rawCommands: readonly RawCommand[], subCommandCount: number): Uint8Array {
   const builder = new Builder(1024);

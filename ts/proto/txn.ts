@@ -1,6 +1,9 @@
-// Helpers for the two-phase commit steps of cross-shard transactions. Read sets and write sets travel as payloads that
-// Rust encodes (native/core/src/store/txn/payload.rs), and only their header is decoded here. Keys and lock names are
-// latin1 strings, which compare in the same order as their bytes.
+// Helpers for the two-phase commit of cross-shard transactions. One shard, the coordinator, executes the transaction.
+// In the prepare step, each other shard (a participant) locks its keys and returns their values, the read set. It later
+// applies the coordinator's changes, the write set, and unlocks the keys.
+//
+// Both sets travel as payloads that Rust encodes (native/core/src/store/txn/payload.rs), and only their header is
+// decoded here. Keys and lock names are latin1 strings, which compare in the same order as their bytes.
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
 import { malformed, TableReader } from './table-reader.js';
@@ -19,20 +22,22 @@ const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 export const PREPARE_MODE = { tryLock: 0, wait: 1, continuation: 2 } as const;
 
 /**
- * Classifies a batch by its first command. That suffices because the state machine rejects mixed batches.
+ * Classifies a batch as ordinary writes, a cross-shard transaction, or steps of two-phase commit. Checking the first
+ * command suffices, because the state machine rejects mixed batches.
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeBatchKind(body: Uint8Array): 'plain' | 'wide' | 'loan' {
+export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' | 'txnStep' {
   const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
-  if (count === 0) return 'plain';
+  if (count === 0) return 'singleShard';
   const kind = body[start] ?? 0;
-  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'loan';
-  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'plain' : 'wide';
+  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'txnStep';
+  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
 }
 
 /**
- * Maps each key of a batch to whether any command reads its current entry.
+ * Returns the keys of a batch. A key maps to true if any command needs its current value or revision, and to false if
+ * it is only overwritten or deleted.
  *
  * @throws ERAFT_BAD_REQUEST
  */
@@ -50,8 +55,8 @@ export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
 }
 
 /**
- * Encodes the value of a prepare step, with as many of the sorted `keys` as fit. Each key is encoded as | needs value
- * u8 | length u16 | key |.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit.
+ * Each key is encoded as `| needs value u8 | length u16 | key |`.
  */
 export function encodeLockRequests(keys: readonly string[], needsValue: (key: string) => boolean): Buffer {
   let text = '';

@@ -26,8 +26,8 @@ export interface UserLimits {
  */
 export interface Rights {
   /**
-   * The key prefixes that the user may read and watch. An empty prefix matches all keys. Each prefix is a string, or `{
-   * base64 }` for binary data. At most 32 prefixes of up to 256 bytes each.
+   * The key prefixes that the user may read and watch. An empty prefix matches all keys. Each prefix is a string, or an
+   * object with a `base64` field for binary data. At most 32 prefixes of up to 256 bytes each.
    */
   readonly read: readonly JsonBytes[];
   /** The key prefixes that the user may write as well as read. The format and limits are those of `read`. */
@@ -101,7 +101,10 @@ export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: f
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
 export const TOKEN_MS_MAX = 100 * 365 * 86_400_000;
 
-/** The limit for each of `read` and `write`. Both lists together must fit in an ACL scope (proto/command.fbs). */
+/**
+ * The limit for each of `read` and `write`. Both lists are sent along with every Redis script, and must fit in its
+ * command (see the ACL scope in proto/command.fbs).
+ */
 const PREFIXES_MAX = 32;
 const PREFIX_BYTES_MAX = 256;
 const LIMIT_NAMES = ['requestsPerSecond', 'bytesPerSecond', 'connections', 'watches'];

@@ -38,7 +38,9 @@ export interface Vitals {
   readonly syncs: number;
   /** How long the current fsync has been running, in milliseconds. */
   readonly syncPendingMs: number;
-  /** The number of elections in the meta group in the last five minutes. */
+  /**
+   * The number of elections in the last five minutes in the meta group, the Raft group that stores cluster metadata.
+   */
   readonly elections: number;
   /** True if the status field `problem` only reports the progress of an incoming snapshot. */
   readonly receiving: boolean;

@@ -11,8 +11,11 @@ import type { Role } from './ready.js';
  */
 export class CandidateState {
   /** This replica's disk health, which sets its election priority: the worse the health, the later it campaigns. */
-  health: Health = 'well';
-  /** False if the replica may have lost a vote that it cast. It must then neither vote nor campaign. */
+  health: Health = 'healthy';
+  /**
+   * False while the replica may have forgotten a vote that it cast, for example after disk corruption. It must then
+   * neither vote nor campaign.
+   */
   votingEnabled = true;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
@@ -81,8 +84,8 @@ export class CandidateState {
   }
 
   /**
-   * Returns whether the election timeout has expired. Each step down in health adds one election timeout, so that
-   * healthier replicas campaign first. A sole voter does not wait.
+   * Returns whether the election timeout has expired. Each health level below the best adds one election timeout, so
+   * that healthier replicas campaign first. A sole voter does not wait.
    */
   isElectionDue(role: Role): boolean {
     const { allVoters } = this.#log.confs.current;
@@ -91,8 +94,8 @@ export class CandidateState {
   }
 
   /**
-   * The health that is reported to the leader. A replica that must not campaign reports 'stalled', so that it is not
-   * chosen as a transferee.
+   * The health that is reported to the leader. A replica with voting disabled reports 'stalled', so that the leader
+   * does not transfer leadership to it.
    */
   get reportedHealth(): Health {
     return this.votingEnabled ? this.health : 'stalled';

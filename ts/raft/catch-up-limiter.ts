@@ -7,7 +7,7 @@ import type { RaftLog } from './raft-log.js';
 /** The lag, in full-size appends, up to which a follower counts as caught up. */
 const CAUGHT_UP_LAG_APPENDS = 4;
 
-/** Returns the maximum size of one append to a rate-limited follower. */
+/** Returns the maximum size of one append to a rate-limited follower: an eighth of the usual maximum. */
 export function catchUpAppendBytes(appendBytesMax: number): number {
   return Math.ceil(appendBytesMax / 8);
 }
@@ -74,14 +74,18 @@ export class CatchUpLimiter {
     return this.#config.laggingGroupCount?.(id) ?? 1;
   }
 
+  /** Returns the follower's rate limit: its group's share of the node's catch-up rate, plus the log's recent growth. */
   #bytesPerTick(follower: Progress): number {
     return Math.ceil(this.#config.catchUpBytesPerTick / this.#laggingGroupCount(follower)) + this.#growthLastTick;
   }
 
   /**
-   * Returns whether a follower at `index` is lagging. Small lags in many groups add up, so the threshold is also
-   * divided by the number of lagging groups on its node. That stricter test counts only committed entries, all of which
-   * have been sent to a caught-up follower.
+   * Returns whether a follower whose log ends at `index` is lagging. That is the case if it is far behind, or if the
+   * committed entries that it lacks exceed a stricter threshold.
+   *
+   * The stricter threshold exists because a node has replicas of many groups, and their small lags add up. It is
+   * divided by the number of groups that lag on the follower's node. It counts only committed entries, because all of
+   * those have been sent to a caught-up follower.
    */
   isLagging(follower: Progress, index: number): boolean {
     if (this.isFarBehind(index)) return true;

@@ -11,9 +11,9 @@ import type { RaftLog } from './raft-log.js';
  *
  * - pending: the previous change is incomplete, or the leader has not yet committed an entry in its term. Retry later.
  * - behind: a new voter is not a learner yet, or has not caught up. Retry later.
- * - no-majority: fewer than a majority of the target voters are reachable.
+ * - no-quorum: fewer than a majority of the target voters are reachable.
  */
-export type ConfChangeRejection = 'pending' | 'behind' | 'no-majority';
+export type ConfChangeRejection = 'pending' | 'behind' | 'no-quorum';
 
 /** The leader state that determines whether a configuration change may start. */
 export interface ConfChangeContext {
@@ -44,10 +44,11 @@ export function beginConfChange(context: ConfChangeContext, target: Members): Co
     const follower = followers.get(voter);
     return voter === id || (follower?.reachable === true && follower.positionKnown);
   };
-  if (new Majority(target.voters).voteResult(isReachable) !== 'won') return 'no-majority';
+  if (new Majority(target.voters).voteResult(isReachable) !== 'won') return 'no-quorum';
   return confs.current.transitionTo(target);
 }
 
+/** Returns whether a follower is reachable, accepts appends, and is close to the end of the leader's log. */
 export function isCaughtUp(follower: Progress | undefined, catchUpLimiter: CatchUpLimiter): boolean {
   return follower?.state === 'replicate' && follower.reachable && !catchUpLimiter.isFarBehind(follower.match);
 }

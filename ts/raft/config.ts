@@ -1,7 +1,10 @@
 import { invariant } from './invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
 
-/** The settings of one Raft core. The defaults for required fields are in the multi-Raft layer's options. */
+/**
+ * The settings of one Raft core (`RaftNode`). ts/multiraft supplies the values, and defines the defaults of the
+ * required fields.
+ */
 export interface RaftConfig {
   readonly id: ReplicaId;
   /**
@@ -29,18 +32,22 @@ export interface RaftConfig {
    * while the group has a quorum without that follower.
    */
   readonly catchUpBytesPerTick: number;
-  /** Returns the number of groups in which the member's node is lagging. They share the catch-up rate. Default: 1. */
+  /**
+   * Returns the number of Raft groups that have a lagging replica on the same node as `member`. Those groups share the
+   * catch-up rate. Default: 1.
+   */
   readonly laggingGroupCount?: (member: ReplicaId) => number;
   /**
    * Returns whether thrifty replication is enabled, which delays messages to followers that the quorum does not need.
-   * If it is, the caller must call `flushDeferred` soon after `hasDeferred` becomes true. Default: disabled.
+   * If it is, the caller must call `RaftNode.flushDeferred` soon after `RaftNode.hasDeferred` becomes true. Default:
+   * disabled.
    */
   readonly isThrifty?: () => boolean;
-  /** The record size of the no-op entry that a new leader appends. */
+  /** The encoded size of the no-op entry that a new leader appends. */
   readonly noopEntryBytes: number;
   /**
-   * True if the group started from existing data, as the child of a split does. A replica with neither that data nor
-   * any entry must then not campaign. Default: false.
+   * True if the group started with existing data that is not in its log, as a shard that was split off another does. A
+   * replica with an empty log has not received that data yet, and must not campaign. Default: false.
    */
   readonly needsInitialState?: boolean;
   /** Whether to run a pre-vote before incrementing the term. Default: true. */
@@ -60,7 +67,7 @@ export interface InitialState {
   readonly compactedTerm: number;
   /** The first index and the term of each run of entries with the same term, ascending from compactedIndex + 1. */
   readonly termRuns: readonly (readonly [first: number, term: number])[];
-  /** The record size of each entry, starting at compactedIndex + 1. */
+  /** The encoded size of each entry in bytes, starting at compactedIndex + 1. */
   readonly sizes: ArrayLike<number>;
   /** A committed configuration, followed by each later configuration in the log, in ascending order of index. */
   readonly confs: readonly (readonly [index: number, conf: ConfState])[];

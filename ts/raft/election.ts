@@ -67,13 +67,15 @@ export function replyToStaleTerm(m: Message, term: number): Message | null {
         from: m.to,
         to: m.from,
         term,
-        session: 0, // Matches no session. The sender may lead the current term too, with its session numbers restarted.
+        // Zero matches no replication session, so the sender uses only the reply's term. Echoing `m.session` would be
+        // unsafe: the sender may lead the current term too, and session numbers restart in each term.
+        session: 0,
         granted: false,
         index: 0,
         hintIndex: 0,
         hintTerm: 0,
         round: 0,
-        health: 'well',
+        health: 'healthy',
       };
     default:
       return null;

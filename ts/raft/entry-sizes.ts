@@ -4,7 +4,7 @@ import { invariant } from './invariant.js';
 const SLOTS_MIN = 8;
 
 /**
- * The record sizes of the entries in the log, stored as prefix sums in a ring buffer, so that the size of any range is
+ * The encoded sizes of the entries in the log, stored as prefix sums in a ring buffer, so that the size of any range is
  * a single subtraction.
  *
  * Invariant: for each i in [compacted, last], slot (i % length) holds the total bytes of all entries up to i.
@@ -28,6 +28,7 @@ export class EntrySizes {
       bytes,
     );
     const total = this.#totalAt(this.#last) + bytes;
+    // The ring needs a slot for each entry, one for the compacted index, and one for the new entry.
     if (this.#last - this.#compacted + 2 > this.#totals.length) this.#resize(this.#totals.length * 2);
     this.#last += 1;
     this.#totals[this.#last % this.#totals.length] = total;
@@ -40,8 +41,8 @@ export class EntrySizes {
   compactTo(index: number): void {
     this.#compacted = index;
     const used = this.#last - index + 1;
-    // Shrink a ring that grew while a follower was unreachable. Keep it at most half full, to avoid resizing
-    // repeatedly.
+    // Shrink a ring that is at most 1/8 full, such as one that grew while a follower was unreachable. A quarter of the
+    // size leaves it at most half full, which avoids repeated resizing.
     if (this.#totals.length > SLOTS_MIN && used * 8 <= this.#totals.length) this.#resize(this.#totals.length / 4);
   }
 

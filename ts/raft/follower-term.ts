@@ -13,8 +13,11 @@ import type { RaftLog } from './raft-log.js';
 /**
  * A follower's state for one term: how far its log is known to match the leader's, and which replies are pending.
  *
- * Replies are built together with the Ready, so all appends of a turn share one acknowledgement. Entries that are still
- * being written are acknowledged after their durability notification arrives.
+ * Replies are built together with the Ready, so all appends of one event-loop turn share one acknowledgement. Entries
+ * that are still being written are acknowledged once they are durable.
+ *
+ * Every reply echoes two numbers from the leader's messages. The session lets the leader discard replies from before it
+ * reset this follower's progress. The read round confirms the leader for a batch of ReadIndex reads.
  */
 export class FollowerTermState {
   readonly #log: RaftLog;
@@ -59,8 +62,9 @@ export class FollowerTermState {
   }
 
   /**
-   * Resets the session and read round that replies echo, after the connection to the leader broke. If an impostor had
-   * sent numbers that the leader never issued, the leader would otherwise discard every reply until the next term.
+   * Resets the session and read round that replies echo, after the connection to the leader broke. Both numbers
+   * otherwise only grow. A forged message with a number that is too high would then make the leader discard every reply
+   * until the next term.
    */
   resetSession(): void {
     this.#session = 0;
@@ -159,6 +163,10 @@ export class FollowerTermState {
     return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
   }
 
+  /**
+   * Returns whether an acknowledgement is owed and worth sending: all matched entries are durable, or more of them are
+   * than at the last acknowledgement.
+   */
   #canAcknowledge(): boolean {
     return this.#ackPending && (this.#log.durable >= this.#matchIndex || this.#ackIndex() > this.#lastAcked);
   }

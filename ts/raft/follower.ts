@@ -32,7 +32,8 @@ export class FollowerState {
   }
 
   /**
-   * The highest compaction limit received from a leader, or computed while this replica was leader. Never decreases.
+   * The index up to which the log may be compacted, because no member needs those entries. It is the highest such limit
+   * that a leader has sent, or that this replica computed as leader.
    */
   get compactionLimit(): number {
     return this.#compactionLimit;

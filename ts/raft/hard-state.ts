@@ -42,7 +42,7 @@ export class HardStateTracker {
     return this.#durable;
   }
 
-  /** Whether the term or vote has changed since the last hard state that was emitted in a Ready. */
+  /** Whether the term or vote has changed since the last Ready that carried a hard state. */
   get hasUnemittedChange(): boolean {
     return this.#lastEmitted.term !== this.#term || this.#lastEmitted.vote !== this.#vote;
   }
@@ -95,8 +95,9 @@ export class HardStateTracker {
   // Why:     the hard state is written before the entries of the same Ready. If its commit index covered those entries,
   //          a crash between the two writes would mark as committed the stale suffix that they were about to replace.
   //          The commit index therefore covers only entries that are already durable.
-  // Assumes: the caller passes `RaftLog.applicable`.
-  // Tested:  safety-rules.test.ts, "the commit index on disk never covers entries that are not".
+  // Assumes: the caller passes `RaftLog.applicable`, which is min(commit index, durable index).
+  // Tested:  safety-rules.test.ts, "after a torn write, the persisted commit index does not cover entries that were
+  //          lost".
   /**
    * Returns the hard state for the next Ready, or null if no write is needed. A new commit index alone does not justify
    * a write, so it is included only if the Ready also has entries.

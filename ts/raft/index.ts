@@ -1,9 +1,12 @@
 // The Raft core: the protocol of one replica as a deterministic state machine.
 //
 // Inputs are method calls on RaftNode, such as step(), tick(), propose(), readIndex() and onDurable(). The output is
-// one Ready per turn, and the same inputs in the same order always produce the same Ready. The core has no clock,
-// randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from other
-// directories; logic that needs a timer belongs in ts/multiraft.
+// one Ready per event-loop turn, and the same inputs in the same order always produce the same Ready. The core has no
+// clock, randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from
+// other directories; logic that needs a timer belongs in ts/multiraft.
+//
+// Comments cite numbered safety rules, which are in docs/design-safety.md. The tests and transcripts that they name
+// without a full path are in test/raft.
 //
 // - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
 // - ready.ts, ready-builder.ts, outbox.ts: the output, and how it is collected.
@@ -12,6 +15,7 @@
 // - candidate.ts, election.ts: the election timer and vote counting.
 // - leader.ts, replication.ts: commit, reads and messages to followers.
 // - progress.ts, progress-tracker.ts: the leader's view of each follower.
+// - catch-up-limiter.ts, thrifty.ts: delaying messages to followers that the quorum does not need.
 // - follower.ts, follower-term.ts, snapshot-install.ts: handling the leader's messages.
 // - read-only.ts: ReadIndex rounds.
 // - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.

@@ -9,7 +9,8 @@ export class InvariantError extends Error {
 /**
  * Asserts that `condition` is true.
  *
- * The values are separate parameters, so that a passing assertion allocates nothing.
+ * `a`, `b` and `c` are values to include in the error message. They are separate parameters, so that a passing
+ * assertion allocates nothing.
  *
  * @param claim - The expected condition, followed by the names of the values in order.
  * @throws {@link InvariantError} with the claim and the values.

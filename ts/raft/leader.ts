@@ -20,7 +20,8 @@ export const EMPTY: readonly never[] = Object.freeze([]);
  * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
  *
  * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
- * of a turn therefore share an append, and every message carries the latest commit index and read round.
+ * of one event-loop turn therefore share an append, and every message carries the latest commit index and read round
+ * (the number of a batch of ReadIndex reads).
  */
 export class LeaderState {
   readonly term: number;
@@ -47,9 +48,10 @@ export class LeaderState {
       log.lastTerm,
       term,
     );
-    // SAFETY: after a restart, the oldest known configuration may be ahead of the recovered commit index. Its entry is
-    // committed, so every leader has it (Raft paper, §5.4.3). The commit index must advance to it now: snapshots from
-    // before that entry are never sent, and the leader may need to send a snapshot to reach a quorum.
+    // SAFETY: after a restart, the commit index from disk may be lower than the index of the oldest known
+    // configuration. That configuration's entry is committed, so every leader has it (Raft paper, §5.4.3), and the
+    // commit index may advance to it. It must do so now, because the leader may need to send a snapshot to reach a
+    // quorum, and never sends one from before that entry.
     // Tested:  test/raft/safety-rules.test.ts
     if (log.confs.firstIndex <= log.last) log.commitTo(log.confs.firstIndex);
     this.term = term;
@@ -71,28 +73,31 @@ export class LeaderState {
     return this.#mayHaveMessages;
   }
 
-  /** Whether the last call to `sendMessages` deferred some follower. */
+  /**
+   * Whether the last call to `sendMessages` held back messages to a follower that the quorum does not need. See
+   * `ThriftyReplication`.
+   */
   get hasDeferred(): boolean {
     return this.#thrifty.hasDeferred;
   }
 
-  /** Makes the next call to `sendMessages` include all deferred followers. */
+  /** Makes the next call to `sendMessages` send all messages that were held back. */
   flushDeferred(): void {
     this.#thrifty.requestFlush();
     this.#mayHaveMessages = true;
   }
 
   /**
-   * The index up to which followers may compact their logs, because every member for which the log is retained has
-   * those entries. Never decreases.
+   * The index up to which followers may compact their logs, because all members have those entries. Members that lag by
+   * more than `catchUpBytesMax` or need a snapshot are not counted. Never decreases.
    */
   get compactionLimit(): number {
     return this.#compactionLimit;
   }
 
   /**
-   * The index up to which the leader may compact its own log. It decreases when a follower that was excluded from
-   * retention needs the log again.
+   * The index up to which the leader may compact its own log. Unlike `compactionLimit`, it can decrease: when a
+   * follower that lagged too far to be counted is counted again.
    */
   get localCompactionLimit(): number {
     return Math.min(this.#compactionLimit, this.#followers.minRetainedMatch());
@@ -155,15 +160,19 @@ export class LeaderState {
     return this.#transfer.choose(this.#followers, minHealth, isEligible);
   }
 
-  /** Returns the voters whose disks are full, if they block writes. Otherwise returns an empty list. */
+  /**
+   * Returns the voters whose disks are full, if that prevents the group from committing writes. Otherwise returns an
+   * empty list.
+   */
   blockingFullDisks(leaderHealth: Health): readonly ReplicaId[] {
     return this.#followers.blockingFullDisks(leaderHealth);
   }
 
   healthOf(id: ReplicaId): Health {
-    return this.#followers.get(id)?.health ?? 'well';
+    return this.#followers.get(id)?.health ?? 'healthy';
   }
 
+  /** Appends an entry whose encoded size is `bytes`, and returns its index or the reason for rejecting it. */
   propose(bytes: number): ProposeResult {
     if (this.#transfer.sentTimeoutNow) return { rejected: 'not-leader' };
     const uncommitted = this.#log.uncommittedBytes;
@@ -227,7 +236,7 @@ export class LeaderState {
   validateReply({ session, index, round, from }: AppendReply | HeartbeatReply): string {
     const { lastSession } = this.#followers;
     if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
-    if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores it.
+    if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores a reply from a stale session.
     if (round > this.#reads.round)
       return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
     return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : '';

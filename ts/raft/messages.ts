@@ -1,6 +1,6 @@
 // The messages that the replicas of a group exchange, and the types that they contain.
 
-/** A replica's id within its cluster, from 1 to 2^32 - 1. Zero means no replica. */
+/** A replica's id within its Raft group, from 1 to 2^32 - 1. Zero means no replica. */
 export type ReplicaId = number;
 
 /** The state that must survive a crash: the current term and the vote cast in it. `commit` is only a lower bound. */
@@ -19,7 +19,7 @@ export interface ConfState {
   readonly learners: readonly ReplicaId[];
 }
 
-/** The metadata of a log entry. `bytes` is its record size; the Raft core never sees the payload. */
+/** The metadata of a log entry. `bytes` is its encoded size; the Raft core never sees the payload. */
 export interface Entry {
   readonly index: number;
   readonly term: number;
@@ -32,13 +32,13 @@ export interface Entry {
  * A replica's disk health, from best to worst. It mainly sets election priority and does not exclude a replica from
  * leading, because all replicas may be unhealthy at once. Only a stalled replica does not campaign.
  *
- * - 'well': the disk works normally.
- * - 'doubtful': the disk was recently full or stalled.
+ * - 'healthy': the disk works normally.
+ * - 'degraded': the disk was recently full or stalled.
  * - 'full': the disk has no space for new entries.
  * - 'stalled': writes do not complete, so the replica cannot win an election. Also reported by a replica that must not
  *   campaign because it may have lost a vote.
  */
-export const HEALTH = ['well', 'doubtful', 'full', 'stalled'] as const;
+export const HEALTH = ['healthy', 'degraded', 'full', 'stalled'] as const;
 export type Health = (typeof HEALTH)[number];
 
 interface Envelope {
@@ -100,7 +100,8 @@ export interface Heartbeat extends LeaderEnvelope {
 
 /**
  * Announces a snapshot that ends with the committed entry (`index`, `logTerm`). The snapshot file is transferred
- * outside the Raft core, and the follower's node steps this message only after it has received and verified the file.
+ * outside the Raft core, and the follower's node passes this message to `RaftNode.step` only after it has received and
+ * verified the file.
  */
 export interface SnapshotMessage extends LeaderEnvelope {
   readonly type: 'snapshot';

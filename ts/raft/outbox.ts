@@ -7,8 +7,8 @@ const HELD_MESSAGES_MAX = 1_024;
 /**
  * The messages that are queued for the next Ready.
  *
- * A message that depends on the term or vote is held until the hard state is durable. If the term changes before the
- * message is emitted, it is dropped, which is safe because the network may drop messages too.
+ * A message that depends on the term or vote is held until the hard state is durable. If the term changes before a
+ * Ready takes the message, it is dropped, which is safe because the network may drop messages too.
  */
 export class Outbox {
   #immediate: Message[] = [];

@@ -29,7 +29,8 @@ export class ProgressTracker {
   }
 
   /**
-   * The highest replication session number that was assigned in this term. Each new `Progress` gets the next number.
+   * The highest session number that was assigned in this term. Each new `Progress` gets the next number, and the
+   * follower's replies echo it, so that replies from before a reset can be ignored.
    */
   get lastSession(): number {
     return this.#lastSession;
@@ -84,8 +85,8 @@ export class ProgressTracker {
   }
 
   /**
-   * Returns the lowest match index among the followers for which the log is retained, capped at the leader's durable
-   * and commit indexes.
+   * Returns the index up to which the log may be compacted: the lowest match index among the followers, capped at the
+   * leader's durable and commit indexes. Followers that lag too far are ignored (see `#isBeyondRetention`).
    */
   minRetainedMatch(): number {
     let minMatch = Math.min(this.#log.durable, this.#log.commit);

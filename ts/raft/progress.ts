@@ -49,21 +49,21 @@ export class Progress {
   /** The replication session. It is unique within the term, so replies from before a progress reset can be ignored. */
   readonly session: number;
   readonly inflights: Inflights;
-  /** The latest read round that was sent to the follower. */
+  /** The latest read round (the number of a batch of ReadIndex reads) that was sent to the follower. */
   sentRound = 0;
   /** The latest read round that the follower has echoed. */
   ackedRound = 0;
   heartbeatDue = false;
   /**
-   * Whether entries and read rounds may be deferred, as the follower was not in the last quorum. See
-   * `ThriftyReplication`.
+   * Whether new entries and new read rounds, respectively, may be sent late, because the last quorum formed without
+   * this follower. See `ThriftyReplication`.
    */
   deferEntries = false;
   deferRounds = false;
   /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
   catchUpBytes = 0;
   /** The health that the follower last reported. */
-  health: Health = 'well';
+  health: Health = 'healthy';
   #sentCommit = 0; // The commit index that the follower will have once all messages in flight arrive.
   #state: ProgressState = 'probe';
   #match = 0;
@@ -75,8 +75,8 @@ export class Progress {
   #probeLast = 0;
   #probeBytes = 0;
   #nextProbeEmpty = false; // Probe state: the last probe was rejected or lost, so send no entries with the next.
-  // A periodic heartbeat is unanswered. Its reply triggers a check for lost appends, which compares the progress with
-  // the next two fields: `match` and `next - 1` at the previous check.
+  // True while a periodic heartbeat is unanswered. Its reply triggers a check for lost appends, which uses the next two
+  // fields: the values of `match` and `next - 1` at the previous check.
   #lossCheckPending = false;
   #matchAtLastCheck = 0;
   #sentAtLastCheck = 0;
@@ -132,8 +132,8 @@ export class Progress {
   }
 
   /**
-   * Whether the appends in flight may be lost. The leader then sends another append, even an empty one, which the
-   * follower rejects if they are.
+   * Whether the appends in flight may have been lost. The leader then sends another append, even an empty one. If they
+   * were lost, the follower rejects it, and the leader probes again.
    */
   get lossSuspected(): boolean {
     return this.#lossSuspected;
@@ -165,8 +165,8 @@ export class Progress {
   }
 
   /**
-   * Returns whether the commit index needs a message of its own. That is never the case while appends are in flight:
-   * the next append carries it, and otherwise the last acknowledgement triggers this check again.
+   * Returns whether the follower needs a heartbeat only to learn the commit index. It does not while appends are in
+   * flight: either the next append carries the commit index, or the last acknowledgement triggers this check again.
    */
   needsCommitUpdate(commit: number): boolean {
     return (

@@ -8,9 +8,12 @@ import { TermRuns } from './term-runs.js';
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
 /**
- * A replica's log as the index, term and size of each entry, with the indexes that track the entries' progress.
+ * A replica's log as the index, term and size of each entry, with the indexes that track the entries' progress. The
+ * payloads are in the storage layer.
  *
- *     compacted <= applied <= min(commit, durable)     durable <= emitted <= last     commit <= last
+ * ```text
+ * compacted <= applied <= min(commit, durable)     durable <= emitted <= last     commit <= last
+ * ```
  *
  * - compacted: the last entry that was discarded. Its term is still known.
  * - applied: the last entry that the state machine has applied.
@@ -105,6 +108,7 @@ export class RaftLog {
   //          verify that the two belong together.
   // Assumes: every truncation lowers `#durable`, and only notifications of the current epoch raise it (`markDurable`).
   // Tested:  transcripts/leader-disk-slow.txt, transcripts/follower-disk-slow.txt; random.test.ts, after every step.
+  /** The highest index that may be applied. */
   get applicable(): number {
     return Math.min(this.#commit, this.#durable);
   }
@@ -215,9 +219,13 @@ export class RaftLog {
   //          either emitted afterwards with its own notification, or completed before `restore` is called, so nothing
   //          waits for an ignored notification.
   // Tested:  transcripts/async-storage-aba.txt; safety-rules.test.ts (rule 3).
+  /**
+   * Records that the log of `epoch` is on disk up to the entry (`index`, `term`). Returns true if the durable index
+   * advanced.
+   */
   markDurable(index: number, term: number, epoch: number): boolean {
     if (epoch !== this.#epoch || index <= this.#durable) return false;
-    invariant(index <= this.#emitted, 'durable <= handed', index, this.#emitted);
+    invariant(index <= this.#emitted, 'durable <= emitted', index, this.#emitted);
     invariant(this.matchesTerm(index, term), 'an entry must not change within an epoch: index, term', index, term);
     this.#durable = index;
     return true;

@@ -16,10 +16,15 @@ import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from
 import { ReadyBuilder } from './ready-builder.js';
 
 /**
- * The Raft core of one replica, comparable to etcd's `RawNode`.
+ * The Raft core of one replica, comparable to etcd's `RawNode`: the protocol without I/O, clock or randomness.
  *
- * Input methods only change in-memory state. Once per turn, if `hasReady()` is true, the multi-Raft layer calls
- * `ready()` and performs the I/O that the result describes (see ready.ts).
+ * Input methods only change in-memory state. Once per event-loop turn, if `hasReady()` is true, the caller
+ * (ts/multiraft) calls `ready()` and performs the I/O that the result describes (see ready.ts). The core knows only the
+ * index, term and encoded size of an entry, not its payload.
+ *
+ * This class changes roles and dispatches messages. `FollowerState`, `CandidateState` and `LeaderState` do the work of
+ * each role; the first two exist in every role. A replica id of zero means "none". The numbered safety rules are in
+ * docs/design-safety.md.
  */
 export class RaftNode {
   readonly id: ReplicaId;
@@ -75,7 +80,7 @@ export class RaftNode {
     return this.#leader;
   }
 
-  /** This replica's own disk health. */
+  /** This replica's disk health. A less healthy replica campaigns later, and may give up leadership. */
   get health(): Health {
     return this.#candidateState.health;
   }
@@ -122,14 +127,14 @@ export class RaftNode {
     return this.#log.epoch;
   }
 
-  /** The total record size of all entries in the log. */
+  /** The total encoded size of all entries in the log. */
   get logBytes(): number {
     return this.#log.bytesBetween(this.#log.compacted, this.#log.last);
   }
 
   /**
-   * The highest index that can be compacted without forcing a snapshot on a tracked follower. On the leader, it
-   * decreases when a follower that was excluded from retention needs the log again.
+   * The highest index that can be compacted without making a follower need a snapshot. Followers that lag by more than
+   * `catchUpBytesMax` are not counted, so on the leader the limit can decrease when one of them is counted again.
    */
   get compactionLimit(): number {
     return this.#leaderState?.localCompactionLimit ?? this.#followerState.compactionLimit;
@@ -193,6 +198,7 @@ export class RaftNode {
   /** Advances the logical clock by one tick. `afterPause` is true if the process was paused since the previous tick. */
   tick(afterPause = false): void {
     if (this.#leaderState !== null) {
+      // `LeaderState.tick` returns false if no quorum responded within the check-quorum window.
       if (!this.#leaderState.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
       this.#stepDownIfUnhealthy();
       return;
@@ -210,7 +216,7 @@ export class RaftNode {
     const { canCampaign } = this.#candidateState;
     if (!canCampaign && this.#leader !== 0) this.#becomeFollower(this.term, 0);
     else if (canCampaign && (this.#config.preVote ?? true)) this.#becomePreCandidate();
-    else if (canCampaign) this.#becomeCandidate(false);
+    else if (canCampaign) this.#becomeCandidate(/* isTransfer */ false);
   }
 
   /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
@@ -220,8 +226,9 @@ export class RaftNode {
   }
 
   /**
-   * Enables or disables voting and campaigning. They are disabled while the replica may have lost a vote that it cast.
-   * It still follows a leader and acknowledges entries; the peer handshake verifies its membership separately.
+   * Enables or disables voting and campaigning. The caller disables them while the replica may have forgotten a vote
+   * that it cast, for example after disk corruption. The replica still follows a leader and acknowledges entries; the
+   * handshake between nodes verifies its membership separately.
    *
    * When voting is enabled again, the replica records a vote for its current leader, so that it cannot vote for another
    * candidate in this term.
@@ -238,8 +245,11 @@ export class RaftNode {
   }
 
   /**
-   * Reports that the connection to `id` broke and the messages in flight are lost. `lostLog` is true if that replica
-   * has also lost entries that it had acknowledged.
+   * Reports that the connection to `id` broke and the messages in flight are lost. If `id` is the leader, this replica
+   * campaigns without waiting for the election timeout.
+   *
+   * @param lostLog - True if that replica has instead come back without entries that it had acknowledged. The leader
+   *   then resets its progress, and a follower does not campaign.
    */
   onUnreachable(id: ReplicaId, lostLog = false): void {
     this.#followerState.onUnreachable(id);
@@ -247,6 +257,7 @@ export class RaftNode {
     else this.#leaderState?.onUnreachable(id);
     if (id !== this.#leader || lostLog) return;
     const ignoredPreVote = this.#candidateState.onLeaderDisconnected();
+    // Another follower noticed the failure first and asked for a pre-vote, so respond instead of competing with it.
     if (ignoredPreVote !== null) this.step(ignoredPreVote);
     else if (this.#candidateState.isElectionDue(this.#role)) this.campaign();
   }
@@ -300,11 +311,11 @@ export class RaftNode {
     return this.#readyBuilder.build(this.#leaderState, this.#candidateState.reportedHealth);
   }
 
-  // ---- Leader operations. On any other replica they have no effect.
+  // ---- Leader operations, which have no effect on a non-leader
 
   /**
-   * Appends an entry of `bytes`, including the record header. The caller must write the returned index and the current
-   * term into the record before it takes the next Ready.
+   * Appends an entry whose encoded size, including its header, is `bytes`. The caller keeps the payload, and must write
+   * the returned index and the current term into that header before it takes the next Ready.
    */
   propose(bytes: number): ProposeResult {
     return this.#leaderState?.propose(bytes) ?? { rejected: 'not-leader' };
@@ -343,20 +354,23 @@ export class RaftNode {
   }
 
   /**
-   * Appends a configuration entry of `bytes`. `conf` must be the result of a call to `beginConfChange` or
-   * `endConfChange` just before.
+   * Appends a configuration entry whose encoded size is `bytes`. `conf` must be the result of an immediately preceding
+   * call to `beginConfChange` or `endConfChange`.
    */
   proposeConf(bytes: number, conf: Configuration): ProposeResult {
     if (this.#leaderState === null || this.#leaderState.sentTimeoutNow) return { rejected: 'not-leader' };
     return { index: this.#leaderState.proposeConf(bytes, conf) };
   }
 
-  /** Whether the last Ready deferred messages to some follower. See `RaftConfig.isThrifty`. */
+  /**
+   * Whether the last Ready held back messages to a follower that the quorum does not need (see thrifty.ts). If so, the
+   * caller must call `flushDeferred` soon.
+   */
   get hasDeferred(): boolean {
     return this.#leaderState?.hasDeferred ?? false;
   }
 
-  /** Makes the next Ready include all deferred messages. */
+  /** Makes the next Ready include all messages that were held back. */
   flushDeferred(): void {
     this.#leaderState?.flushDeferred();
   }
@@ -374,14 +388,14 @@ export class RaftNode {
     return this.#leaderState?.status() ?? EMPTY;
   }
 
-  /** The voters whose disks are full, if they block writes. Otherwise empty. */
+  /** The voters whose disks are full, if that prevents the group from committing writes. Otherwise empty. */
   get blockingFullDisks(): readonly ReplicaId[] {
     return this.#leaderState?.blockingFullDisks(this.#candidateState.health) ?? EMPTY;
   }
 
   /** Returns the health that a follower last reported. */
   healthOf(id: ReplicaId): Health {
-    return this.#leaderState?.healthOf(id) ?? 'well';
+    return this.#leaderState?.healthOf(id) ?? 'healthy';
   }
 
   /** Returns whether a follower is reachable and close to the end of the leader's log. */
@@ -415,13 +429,18 @@ export class RaftNode {
   }
 
   // ---- Leadership transfer
+  //
+  // The 'full' argument below is the worst disk health that the transferee may have: anything but a stalled disk.
 
   /**
-   * Starts a leadership transfer to the healthiest caught-up follower, ignoring the retry backoff. Used when this
-   * replica is about to leave. Returns false if it is not the leader or no follower is eligible.
+   * Starts a leadership transfer to the healthiest caught-up follower, even during the backoff after a failed transfer.
+   * Used when this replica is about to shut down or be removed. Returns false if it is not the leader or no follower is
+   * eligible.
    */
   transferLeadership(): boolean {
-    return this.#leaderState?.transferLeadership('full', this.#candidateState.health, true) ?? false;
+    return (
+      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ true) ?? false
+    );
   }
 
   /**
@@ -455,6 +474,7 @@ export class RaftNode {
     return this.#lastTransferee;
   }
 
+  /** Called when this replica stops leading. Remembers whether a leadership transfer was the cause. */
   #recordTransfer({ sentTimeoutNow, transferee, term }: LeaderState): void {
     this.#lastTransferee = sentTimeoutNow ? transferee : 0;
     if (sentTimeoutNow) this.#transferredTerm = term;
@@ -484,7 +504,7 @@ export class RaftNode {
       case 'timeoutNow':
         // A leadership transfer skips the pre-vote: the leader has verified that this log is up to date.
         if (m.from === this.#leader && this.#candidateState.canCampaign && !this.installing)
-          this.#becomeCandidate(true);
+          this.#becomeCandidate(/* isTransfer */ true);
         break;
       case 'appendReply':
       case 'heartbeatReply':
@@ -561,12 +581,12 @@ export class RaftNode {
   }
 
   /**
-   * Tries to transfer leadership if the disk is full or stalled. A stalled replica that cannot start a transfer becomes
-   * a follower immediately.
+   * Tries to transfer leadership to a healthier replica if the disk is full or stalled. A stalled replica that cannot
+   * start a transfer becomes a follower immediately.
    */
   #stepDownIfUnhealthy(): void {
     const { health } = this.#candidateState;
-    if (health === 'full') this.#leaderState?.transferLeadership('doubtful', health);
+    if (health === 'full') this.#leaderState?.transferLeadership('degraded', health);
     if (health !== 'stalled' || this.#role === 'follower') return;
     if (!this.#leaderState?.transferLeadership('full', health)) this.#becomeFollower(this.term, 0);
   }
@@ -604,6 +624,7 @@ export class RaftNode {
     this.#outbox.sendWhenDurable(voteReply(m, this.term, granted));
   }
 
+  /** Records a vote or pre-vote, and changes role once the result is decided. */
   #countVote(from: ReplicaId, granted: boolean): void {
     this.#candidateState.recordVote(from, granted);
     // The vote is recorded, but counted only once the term is durable (safety rule 1).
@@ -611,7 +632,7 @@ export class RaftNode {
     const { voteResult } = this.#candidateState;
     if (voteResult === 'lost') this.#becomeFollower(this.term, 0);
     if (voteResult !== 'won') return;
-    if (this.#role === 'preCandidate') this.#becomeCandidate(false);
+    if (this.#role === 'preCandidate') this.#becomeCandidate(/* isTransfer */ false);
     else this.#becomeLeader();
   }
 }

@@ -9,11 +9,12 @@ interface ReadRound {
 const EMPTY: readonly never[] = Object.freeze([]);
 
 /**
- * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). If a quorum confirms the
- * leader after a read was requested, the read can be served at the commit index from the start of that round.
+ * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). Reads are confirmed in
+ * numbered rounds: the leader puts the round number into its messages, and followers echo it. Once a quorum has done
+ * so, the round's reads can be served at the commit index from the start of that round.
  *
- * All reads of one turn share a round. Round numbers are not reused, even in later terms, so a delayed reply cannot
- * confirm a newer round.
+ * All reads of one event-loop turn share a round. Round numbers are not reused, even in later terms, so a delayed reply
+ * cannot confirm a newer round. Each read is identified by a `context`, a number that the caller chooses.
  */
 export class ReadIndexQueue {
   #round = 0;

@@ -20,8 +20,8 @@ interface ReadyBuilderDeps {
 /** Collects the pending output of the Raft core into a Ready. Each item is emitted exactly once. */
 export class ReadyBuilder {
   readonly #deps: ReadyBuilderDeps;
-  #applyUpTo: number; // The highest index that was emitted to be applied.
-  /** The no-op entry that was appended on winning an election, until it is emitted. */
+  #applyUpTo: number; // The highest `Ready.applyUpTo` so far.
+  /** The no-op entry that was appended on winning an election, until a Ready takes it. */
   noopEntry: Entry | null = null;
 
   constructor(deps: ReadyBuilderDeps, appliedIndex: number) {

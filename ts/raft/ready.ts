@@ -3,8 +3,8 @@ import type { Entry, HardState, Message, ReplicaId } from './messages.js';
 /**
  * Identifies the writes of a Ready. The caller passes it to `RaftNode.onDurable` once they are on disk.
  *
- * `epoch` is the log epoch. It lets the core ignore a notification for entries that have since been overwritten (the
- * ABA problem).
+ * `epoch` counts how often entries of the log have been replaced. It lets the core ignore a notification for entries
+ * that were overwritten while their write was in progress (the ABA problem).
  */
 export interface PersistMarker {
   readonly epoch: number;
@@ -28,14 +28,18 @@ export interface SnapshotPosition {
   readonly term: number;
 }
 
-/** The work that the Raft core needs its caller to perform. It is immutable, so it may be kept across turns. */
+/**
+ * The work that the Raft core needs its caller to perform, like etcd's `Ready`. It is immutable, so the caller may keep
+ * it until its writes complete.
+ */
 export interface Ready {
   /** The hard state to write before `append`. Null if no write is needed. */
   readonly hardState: HardState | null;
   /** The entries to write, in order. They replace any stored entries from the first one's index onward. */
   readonly append: readonly Entry[];
   /**
-   * A new leader's no-op entry, which is also in `append`. The caller must encode its record. Null if there is none.
+   * A new leader's no-op entry, which is also in `append`. The caller did not propose it, and so must encode it now.
+   * Null if there is none.
    */
   readonly noopEntry: Entry | null;
   /** The marker to pass to `onDurable` once `hardState` and `append` are on disk. Null if there is nothing to write. */

@@ -24,7 +24,7 @@ export class ReplicationSender {
   /**
    * Sends all messages that are due for the follower. Returns true if a snapshot should now be requested for it.
    *
-   * @param compactionLimit - See `LeaderState.compactionLimit`.
+   * @param compactionLimit - The index up to which the follower may compact its log.
    */
   sendTo(follower: Progress, compactionLimit: number, send: (m: Message) => void): boolean {
     const log = this.#log;
@@ -75,7 +75,10 @@ export class ReplicationSender {
     return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
   }
 
-  /** Builds a heartbeat, whose fields the other messages reuse, and records its commit index and round as sent. */
+  /**
+   * Builds a heartbeat, whose fields the other messages reuse, and records its commit index and ReadIndex round as
+   * sent.
+   */
   #buildHeartbeat(follower: Progress, compactionLimit: number): Heartbeat {
     const { commit } = this.#log;
     const { round } = this.#reads;

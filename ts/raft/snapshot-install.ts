@@ -14,7 +14,10 @@ import type { SnapshotPosition } from './ready.js';
 //          emitted only once the term is durable; otherwise a crash could leave a log whose last term exceeds the term
 //          on disk.
 // Tested:  transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts, after every step.
-/** Tracks the snapshot that a follower is installing, if any. */
+/**
+ * Tracks the snapshot that a follower is installing, if any. The Raft core requests the installation through
+ * `Ready.install`, once the current term is on disk (`termDurable`), and its caller performs it.
+ */
 export class SnapshotInstall {
   #snapshot: SnapshotPosition | null = null;
   #emitted = false;

@@ -7,17 +7,18 @@ import type { ReadIndexQueue } from './read-only.js';
 const DEFERRED_BYTES_MAX = 64 * 1024;
 
 // SAFETY: thrifty replication (Moraru, Andersen and Kaminsky, 2013) delays messages to some followers.
-// Claim:   it affects only when messages are sent, and delays no request beyond the next call to `flushDeferred`.
+// Claim:   it affects only when messages are sent, and delays no request beyond the next call to
+//          `RaftNode.flushDeferred`.
 // Why:     quorums are counted as usual, and a deferred message is equivalent to one that the network delays. A flush
-//          sends everything to every follower. If a deferred follower then responds before a preferred one, it takes
-//          that follower's place.
+//          sends everything to every follower. If a deferred follower then responds sooner than a follower of the last
+//          quorum, the two swap places.
 // Assumes: the multi-Raft layer calls `flushDeferred` soon after `hasDeferred` becomes true. Otherwise the next
 //          periodic heartbeat has the same effect.
 // Tested:  test/raft/thrifty.test.ts; test/scenarios/thrifty-replication.test.ts
 /**
  * Decides which followers' messages may be deferred. The followers that formed the last quorum receive messages
- * immediately. The others later receive many entries in one append, or many read rounds in one heartbeat. This saves
- * them most wake-ups and fsyncs, and reduces the number of messages that the leader sends.
+ * immediately. The others later receive many entries in one append, or many ReadIndex rounds in one heartbeat. This
+ * saves them most wake-ups and fsyncs, and reduces the number of messages that the leader sends.
  */
 export class ThriftyReplication {
   /** Whether messages to some follower are currently deferred. */
@@ -33,7 +34,9 @@ export class ThriftyReplication {
     this.#followers = followers;
   }
 
-  /** Called when `index` is committed. The followers in that quorum are preferred for both entries and read rounds. */
+  /**
+   * Called when `index` is committed. Entries and read rounds are then deferred for the followers outside that quorum.
+   */
   onCommitted(index: number): void {
     for (const follower of this.#followers) {
       follower.deferEntries = follower.match < index;

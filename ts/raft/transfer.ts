@@ -5,14 +5,15 @@ import type { RaftLog } from './raft-log.js';
 // SAFETY: leadership transfer (Raft thesis, §3.10).
 // Claim:   a transfer may complete late or fail, but it cannot violate safety.
 // Why:     the transferee wins an ordinary election in a new term, with durable votes and an up-to-date log. The only
-//          difference is that voters do not ignore the request while the leader is alive (`VoteRequest.isTransfer`),
-//          and that leader asked for the election.
-// Tested:  transcripts/hand-over*.txt; hand-over.test.ts; random.test.ts, which transfers leadership under random
-//          faults.
+//          difference is that voters respond even though the leader is alive (`VoteRequest.isTransfer`), which is
+//          harmless because that leader requested the election.
+// Tested:  transcripts/leadership-transfer*.txt; leadership-transfer.test.ts; random.test.ts, which transfers
+//          leadership under random faults.
 //
-// A transfer also avoids writes with an unknown outcome. The multi-Raft layer holds new requests during the transfer.
-// The leader sends `timeoutNow` only when its whole log is committed and locally durable, so that it can respond to
-// those writes, and it rejects proposals from then on. It waits for its own disk for at most half the timeout.
+// A transfer is also designed to leave no client unsure whether its write was applied. The multi-Raft layer holds new
+// requests during the transfer. The leader sends `timeoutNow` only when its whole log is committed and locally durable,
+// so that it can respond to those writes, and it rejects proposals from then on. It waits for its own disk for at most
+// half the timeout.
 //
 // If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes. Because
 // each attempt delays requests, the backoff doubles after every failure.
@@ -22,7 +23,8 @@ const BACKOFF_TIMEOUTS_MAX = 32;
 /** The state of a leader's transfer attempts: the transferee, the timeout and the retry backoff. */
 export class LeadershipTransfer {
   readonly #timeoutTicks: number;
-  #backoffTicks: number; // The wait after the last failed attempt.
+  // The wait after the last failed attempt. It starts at half the timeout, because `abort` doubles it first.
+  #backoffTicks: number;
   #transferee: ReplicaId = 0;
   #lastFailedTransferee: ReplicaId = 0;
   #diskStalled = false;
@@ -78,6 +80,7 @@ export class LeadershipTransfer {
   takeTimeoutNow(transferee: Progress, log: RaftLog): boolean {
     if (!this.#timeoutNowDue || transferee.match < log.last) return false;
     const waitForLocalDisk = !this.#diskStalled && 2 * this.#elapsed < this.#timeoutTicks;
+    // The whole log must be committed, and also durable locally while the leader still waits for its disk.
     if (Math.min(log.commit, waitForLocalDisk ? log.durable : log.last) < log.last) return false;
     this.#timeoutNowDue = false;
     this.#sentTimeoutNow = true;

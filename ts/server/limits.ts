@@ -61,7 +61,8 @@ export const DEFAULT_SERVER_LIMITS: ServerLimits = {
   connectionsMax: 4_096,
   socketsMax: 8_192,
   handshakeMs: 5_000,
-  framesInFlightMax: 1_024, // four session windows, for one client's writes, reads and scans together
+  // 4 × LIMITS.sessionWindow, the number of unacknowledged write batches that a client may have per session
+  framesInFlightMax: 1_024,
   watchesMax: 16_384,
   bytesInFlightMax: 64 * MiB,
   bytesInFlightTotalMax: 128 * MiB,

@@ -15,6 +15,7 @@ import type { ConnectionStats } from './websocket/connection-hub.js';
 interface Sample {
   readonly value: number;
   readonly labels: Readonly<Record<string, string | number>>;
+  /** Overrides the metric's name, for the `_bucket`, `_sum` and `_count` series of a histogram. */
   readonly metricName?: string;
 }
 
@@ -65,7 +66,16 @@ export interface MetricsSources {
   readonly logger: Logger;
 }
 
-const ROLES = ['leader', 'follower', 'candidate', 'preCandidate', 'blank', 'unknown', 'removed', 'failed'] as const;
+const ROLES = [
+  'leader',
+  'follower',
+  'candidate',
+  'preCandidate',
+  'uninitialized',
+  'identityMismatch',
+  'removed',
+  'failed',
+] as const;
 /**
  * These series are exported from the start, because Prometheus cannot detect an increase in the first sample of a
  * series.
@@ -85,7 +95,7 @@ export class Metrics {
   constructor(sources: MetricsSources) {
     this.#sources = sources;
     this.#snapshot = sources.node.metrics();
-    this.#registry.setDefaultLabels({ replica: String(sources.node.service.nodeId) });
+    this.#registry.setDefaultLabels({ node: String(sources.node.service.nodeId) });
     this.#registerRaft();
     this.#registerRequests();
     this.#registerStorage();
@@ -119,7 +129,7 @@ export class Metrics {
 
   #registerRaft(): void {
     const roleSamples = (): Sample[] =>
-      ROLES.map((name) => ({ value: this.#snapshot.role === name ? 1 : 0, labels: { roleSamples: name } }));
+      ROLES.map((name) => ({ value: this.#snapshot.role === name ? 1 : 0, labels: { role: name } }));
     this.#add('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', roleSamples);
     this.#gauge('eraft_term', 'Raft term', (snapshot) => snapshot.term);
     this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (snapshot) => snapshot.leader);
@@ -127,7 +137,11 @@ export class Metrics {
     this.#gauge('eraft_applied_index', 'Last log index applied to the store', (snapshot) => snapshot.appliedIndex);
     this.#gauge('eraft_last_index', 'Last log index', (snapshot) => snapshot.lastIndex);
     this.#gauge('eraft_revision', 'Last revision applied', (snapshot) => snapshot.revision);
-    this.#gauge('eraft_shards_held', 'Shards of which this node has a replica', (snapshot) => snapshot.shardsHeld);
+    this.#gauge(
+      'eraft_shard_replicas',
+      'Shards of which this node has a replica',
+      (snapshot) => snapshot.shardReplicas,
+    );
     this.#gauge('eraft_shards_led', 'Shards that this node leads', (snapshot) => snapshot.shardsLed);
     this.#gauge(
       'eraft_shards_behind',
@@ -184,14 +198,14 @@ export class Metrics {
     this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (snapshot) => snapshot.proposedBatches);
     this.#counter('eraft_proposed_commands_total', 'Commands proposed', (snapshot) => snapshot.proposedCommands);
     this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (snapshot) => snapshot.proposedBytes);
-    this.#counter('eraft_committed_records_total', 'Log entries committed', (snapshot) => snapshot.committedEntries);
-    this.#counter('eraft_applied_records_total', 'Log entries applied', (snapshot) => snapshot.appliedEntries);
+    this.#counter('eraft_committed_entries_total', 'Log entries committed', (snapshot) => snapshot.committedEntries);
+    this.#counter('eraft_applied_entries_total', 'Log entries applied', (snapshot) => snapshot.appliedEntries);
     this.#counter('eraft_read_batches_total', 'Read batches', (snapshot) => snapshot.reads);
     this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (snapshot) => snapshot.readKeys);
     this.#counter(
-      'eraft_read_rounds_total',
+      'eraft_read_index_rounds_total',
       'ReadIndex rounds that confirmed linearizable reads',
-      (snapshot) => snapshot.readRounds,
+      (snapshot) => snapshot.readIndexRounds,
     );
     this.#counter('eraft_scan_pages_total', 'Scan pages', (snapshot) => snapshot.scans);
     this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (snapshot) => snapshot.forwarded);
@@ -243,7 +257,7 @@ export class Metrics {
       '1 while a snapshot is being installed',
       (snapshot) => snapshot.snapshotInstalling,
     );
-    this.#counter('eraft_snapshots_made_total', 'Snapshots created', (snapshot) => snapshot.snapshotsMade);
+    this.#counter('eraft_snapshots_created_total', 'Snapshots created', (snapshot) => snapshot.snapshotsCreated);
     this.#counter(
       'eraft_snapshots_sent_total',
       'Snapshots sent to and accepted by followers',
@@ -298,7 +312,7 @@ export class Metrics {
       (stats) => stats.storeCompactionPendingBytes,
     );
     storageGauge('eraft_store_stalled', '1 during a RocksDB write stall', (stats) => (stats.storeStalled ? 1 : 0));
-    storageGauge('eraft_store_views', 'Open read snapshots of scans', (stats) => stats.storeViews);
+    storageGauge('eraft_store_read_snapshots', 'Open read snapshots of scans', (stats) => stats.storeReadSnapshots);
   }
 
   #registerRedis(redis: RedisStats): void {
@@ -312,7 +326,7 @@ export class Metrics {
     this.#counter('eraft_redis_commands_total', 'Redis commands received', () => redis.commands);
     this.#counter('eraft_redis_errors_total', 'Redis commands answered with an error', () => redis.errors);
     this.#gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', () => redis.subscriptions);
-    this.#gauge('eraft_redis_held_bytes', 'Memory used for Redis clients', () => redis.memoryBytes);
+    this.#gauge('eraft_redis_memory_bytes', 'Memory used for Redis clients', () => redis.memoryBytes);
   }
 
   #registerServer(): void {

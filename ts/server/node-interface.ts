@@ -1,4 +1,5 @@
 // The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
+// Here, "the leader" is the leader of the meta group, the Raft group that stores the cluster's metadata.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
@@ -39,8 +40,9 @@ export interface ServedService {
   readonly endpoints: string;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
+  /** Serves one request frame of the binary protocol, and passes the response to `requester`. */
   handle(frame: Uint8Array, requester: Requester): void;
-  /** Retries responses that were waiting for send capacity. */
+  /** Resumes reads that were postponed because their clients had too many unread responses. */
   resumeReads(): void;
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;

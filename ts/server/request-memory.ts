@@ -4,8 +4,9 @@
 export const ITEM_OVERHEAD_BYTES = 256;
 
 /**
- * One memory limit for the requests of all connections. As in `ResponseMemory`, a connection may use only as much as
- * remains free, so a new connection can still make progress while others are at their limit.
+ * One memory limit for the requests of all connections. As in `ResponseMemory`, a connection may hold no more than the
+ * amount that is still free. Busy connections therefore cannot take all of it, and a new connection can still make
+ * progress.
  */
 export class RequestMemory {
   readonly bytesMax: number;

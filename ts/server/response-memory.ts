@@ -1,5 +1,5 @@
-// Accounts for the responses that clients have not yet read. It derives each connection's send capacity, and
-// disconnects stalled clients when the memory is exhausted.
+// Accounts for the responses that clients have not yet read. It derives each connection's send capacity (how large a
+// response may be produced for it now), and disconnects stalled clients when the memory is exhausted.
 
 import type { Clock } from '../base/clock.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
@@ -39,7 +39,7 @@ export class ResponseMemory {
   /**
    * Returns the send capacity of a connection that has `unreadBytes` outstanding. A client that has read nearly
    * everything still gets small responses when the memory is exhausted, so that it need not wait for stalled clients to
-   * be disconnected. This exception uses at most another `bytesMax`.
+   * be disconnected. The number of such clients is limited, so that this exception adds at most `bytesMax`.
    */
   sendCapacityFor(unreadBytes: number): SendCapacity {
     if (unreadBytes < this.bytesMax - this.usedBytes) return 'any';
@@ -48,8 +48,8 @@ export class ResponseMemory {
   }
 
   /**
-   * Records that `reader` now has `unreadBytes` outstanding. `disconnect` evicts it, and is not called once the count
-   * is zero.
+   * Records that `reader` now has `unreadBytes` outstanding. `disconnect` is called if the reader has to be evicted.
+   * Passing zero bytes unregisters the reader.
    */
   set(reader: object, unreadBytes: number, disconnect: () => void): void {
     const state = this.#readers.get(reader);

@@ -4,8 +4,8 @@
 // The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
 // HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
 //
-// It may import ts/server/redis, ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js
-// and ws. After this file, read connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts
+// It may import ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js and ws.
+// After this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts
 // (backends).
 import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -36,7 +36,10 @@ export type { BackendChoice } from './backends/open-backend.js';
 export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
-/** Longer than clients take to move to a new leader (see ts/client/transport/network-transport.ts). */
+/**
+ * How long a shutdown waits for clients to move to the new leader. It exceeds the time that they need (see
+ * ts/client/transport/network-transport.ts).
+ */
 const CLIENT_MIGRATION_MS = 300;
 
 export interface ServerOptions {

@@ -1,5 +1,5 @@
-// Keeps an hour of metric samples for the whole cluster in memory. Every server does so, so a node's history survives
-// its failure.
+// Keeps an hour of metric samples for the whole cluster in memory, for the charts of the web console. Every node
+// records all nodes, so the history of a failed node is still available from the others.
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';

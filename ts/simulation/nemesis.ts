@@ -37,7 +37,7 @@ export class Nemesis {
       if (fault === 'replace' && this.#isReplacing) continue;
       const leader = running.find(({ process }) => process?.node.service.role === 'leader');
       const victim = leader !== undefined && prng.chance(0.3) ? leader : prng.pick(running);
-      trace.recordEvent(`${fault}, at replica ${victim.id}`);
+      trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
       const ended = this.#faults[fault](victim);
       this.#world.spawn(ended);
@@ -83,6 +83,7 @@ export class Nemesis {
       const { hub, prng } = this.#world;
       const others = [...this.#nodes].map((other) => other.id).filter((other) => other !== id);
       const allLinks = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
+      // Cut all of the links two times out of three, and otherwise about half of them.
       const links = prng.subset(allLinks, prng.pick([1, 1, 0.5]));
       for (const link of links) hub.partitionOneWay(...link);
       await this.#sleepForFaultDuration();

@@ -1,4 +1,5 @@
-// The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged links.
+// The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged (slow) links. A
+// frame consists of a fixed prefix, a *head* with the encoded messages, and a *tail* with log entries or snapshot data.
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
 import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
 import type { Prng } from './prng.js';
@@ -80,6 +81,7 @@ export class NetworkFaults {
   }
 }
 
+/** Returns whether the frame's tail has its own checksums. Byte 12 of the prefix is the frame kind. */
 function hasOwnChecksum(frame: Uint8Array): boolean {
   return frame[12] === PEER_FRAME.raft || frame[12] === PEER_FRAME.snapshotChunk;
 }

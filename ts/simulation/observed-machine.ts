@@ -9,8 +9,9 @@ import type { World } from './world.js';
 const SNAPSHOT_DELAY_MS_MAX = 40;
 
 /**
- * Wraps the application's state machine so that the oracle checks every call. `apply` returns the commands' ids instead
- * of their results.
+ * Wraps the application's state machine on one simulated node, so that the oracle checks every call against a reference
+ * instance. `apply` returns the commands' ids instead of their results. The first piece of each snapshot is the number
+ * of commands that it includes.
  */
 export class ObservedMachine implements StateMachine {
   readonly subject: TrackedMachine;

@@ -50,14 +50,14 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
    */
   invariant?(machine: M): unknown;
   /**
-   * Returns the data that must be equal on all replicas, which is compared after every batch. Return plain data,
+   * Returns the data that must be equal on all nodes, which is compared after every batch. Return plain data,
    * because `#private` fields are not compared. Default: only the snapshot bytes are compared, at the end of the run.
    */
   state?(machine: M): unknown;
   /** An integer from 0 to 2^32 - 1. The same seed produces the same run. Default: a random seed. */
   readonly seed?: number | undefined;
-  /** The number of replicas, from 1 to 7. Default: 3. */
-  readonly replicas?: number | undefined;
+  /** The number of nodes, from 1 to 7. Default: 3. */
+  readonly nodes?: number | undefined;
   /** How long the workload and faults run, in milliseconds of virtual time. Default: 10,000. */
   readonly durationMs?: number | undefined;
   /** The faults to inject. Default: all {@link FAULTS}. */
@@ -93,7 +93,7 @@ export interface SimulationReport {
   readonly faults: Readonly<Partial<Record<Fault, number>>>;
 }
 
-type Defaulted = 'seed' | 'replicas' | 'durationMs' | 'faults' | 'commandBytesMax';
+type Defaulted = 'seed' | 'nodes' | 'durationMs' | 'faults' | 'commandBytesMax';
 export type Settings = SimulationOptions & { readonly [N in Defaulted]: NonNullable<SimulationOptions[N]> };
 
 /** The size of the id that the simulator prepends to each command. */
@@ -111,16 +111,16 @@ export function resolveSettings(options: SimulationOptions): Settings {
     );
   const {
     seed = randomInt(UINT32_MAX),
-    replicas = 3,
+    nodes = 3,
     durationMs = 10_000,
     faults = FAULTS,
     commandBytesMax = KiB,
   } = options;
-  const values = { seed, replicas, durationMs, faults, commandBytesMax };
+  const values = { seed, nodes, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'query', 'invariant', 'state', 'log', ...Object.keys(values)];
   assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
-  validateInteger(replicas, 'replicas', 1, 7);
+  validateInteger(nodes, 'nodes', 1, 7);
   validateInteger(durationMs, 'durationMs', 1);
   validateInteger(commandBytesMax, 'commandBytesMax', 1, COMMAND_BYTES_MAX - COMMAND_ID_BYTES);
   const unknownFault = faults.find((fault) => !FAULTS.includes(fault));

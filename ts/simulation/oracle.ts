@@ -68,7 +68,8 @@ export class Oracle {
   }
 
   /**
-   * Applies a batch of id-prefixed commands to `subject`, and compares the results with the reference. Returns the ids.
+   * Applies a batch of id-prefixed commands to one machine, and compares the results with the reference. Returns the
+   * ids.
    */
   apply(subject: TrackedMachine, batch: readonly Uint8Array[]): number[] {
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
@@ -82,7 +83,7 @@ export class Oracle {
     if (step?.ids !== ids.join())
       this.#world.fail(
         'consistency',
-        `${subject.name} received commands ${ids}, but other replicas received ${step?.ids}`,
+        `${subject.name} received commands ${ids}, but other nodes received ${step?.ids}`,
       );
     for (const [i, result] of this.#applyTo(subject, commands).entries()) {
       if (result !== step.results[i])

@@ -10,6 +10,7 @@ export class Prng {
 
   constructor(seed: number, streamName: string) {
     let state = seed >>> 0;
+    // Mix the stream name into the seed with FNV-1a.
     for (const char of streamName) state = Math.imul(state ^ char.charCodeAt(0), 0x01000193) >>> 0;
     this.next = seededRandom(state);
     for (let i = 0; i < 4; i++) this.next(); // discard the first values, which are similar for adjacent seeds

@@ -37,7 +37,7 @@ const RECOVERY_TIMEOUT_MS = 120_000;
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
   const world: World = new World(resolveSettings(options));
-  const { seed, replicas, durationMs } = world.settings;
+  const { seed, nodes: nodeCount, durationMs } = world.settings;
   const oracle = new Oracle(world);
   const workload = new Workload(world, oracle);
   const nodes = new Set<SimulatedNode>();
@@ -52,8 +52,8 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   };
 
   async function scenario(): Promise<void> {
-    const ids = Array.from({ length: replicas }, (_, i) => i + 1);
-    const peers = Object.fromEntries(ids.map((id) => [id, `replica-${id}:2470`]));
+    const ids = Array.from({ length: nodeCount }, (_, i) => i + 1);
+    const peers = Object.fromEntries(ids.map((id) => [id, `node-${id}:2470`]));
     for (const id of ids) await addNode({ id, peers }).start();
     await catchUp();
     await nemesis.injectFaults(world.time.now() + durationMs);

@@ -14,6 +14,7 @@ import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
 const CHUNK_BYTES = 2 * KiB;
+/** The limit on pending write requests, which bounds the size of one log entry. */
 const FRAMES_PER_ENTRY = 8;
 export const TIMEOUT_MS = 1_000;
 
@@ -68,14 +69,14 @@ export class SimulatedNode {
         openStorage: (storageOptions) => this.#openStorage(storageOptions, clock),
       },
     });
-    const stateMachine = new ObservedMachine(world, this.#oracle, `replica ${this.id}`);
+    const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
     const runtime = new StateMachineRuntime(node, {
       ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
-    world.trace.recordEvent(`replica ${this.id} starts`);
+    world.trace.recordEvent(`node ${this.id} starts`);
     this.process = { clock, node, runtime, subject: stateMachine.subject };
     runtime.rebuilt.catch(() => undefined); // reported through `onFailed`
     this.#workload.start(runtime, clock);
@@ -130,7 +131,7 @@ export class SimulatedNode {
     if (clock.ended) return;
     // An exception from `apply` has already ended the run, so ERAFT_CANNOT_APPLY can only come from `restore`.
     const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
-    this.#world.fail(isRestore ? 'snapshot' : 'liveness', `replica ${this.id}: ${message}`, cause);
+    this.#world.fail(isRestore ? 'snapshot' : 'liveness', `node ${this.id}: ${message}`, cause);
   }
 }
 
@@ -143,7 +144,7 @@ function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
   const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_PER_ENTRY * frameBytes)));
   return {
     dir: '/replica',
-    kind: 'engine',
+    kind: 'stateMachine',
     electionTimeoutMs: 250,
     heartbeatIntervalMs: 50,
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.

@@ -5,7 +5,7 @@ const CLOCK_UPDATE_MS = 100;
 
 export interface StorageDriverOptions {
   isOpen(): boolean;
-  /** Returns true while the disk is stalled. Call `work` when the stall ends. */
+  /** Returns true while the disk is stalled. Call `runPendingSteps` when the stall ends. */
   isStalled(): boolean;
   /** Returns the virtual duration of the next storage step. */
   stepDurationMs(): number;

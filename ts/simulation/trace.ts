@@ -36,6 +36,7 @@ export class Trace {
     return [this.#crc, this.#timedHash, this.#eventCount].map((n) => (n >>> 0).toString(16).padStart(8, '0')).join('');
   }
 
+  /** Mixes `value` and the current time into the hash. The multipliers are arbitrary hashing constants. */
   #mix(value: number): void {
     this.#eventCount++;
     const micros = Math.floor(this.#now() * 1_000);

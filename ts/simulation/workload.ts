@@ -18,6 +18,7 @@ export class Workload {
   isStopped = false;
   readonly #world: World;
   readonly #oracle: Oracle;
+  /** A separate random stream for the application's `command` and `query` functions. */
   readonly #userPrng: Prng;
   #lastCommandId = 0;
 

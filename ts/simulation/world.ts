@@ -20,6 +20,7 @@ export class World {
   readonly prng: Prng;
   readonly trace: Trace;
   readonly networkFaults: NetworkFaults;
+  /** The in-memory network that connects the nodes. */
   readonly hub: MemoryHub;
   readonly counts = { acknowledged: 0, answered: 0, snapshots: 0, restores: 0, transfers: 0 };
   readonly #realTimeTasks: (() => Promise<void>)[] = [];

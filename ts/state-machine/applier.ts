@@ -28,8 +28,9 @@ export interface ApplierListener {
 // Assumes: the newest batch is never deleted, so a gap is always detected (snapshotter.ts).
 // Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
 /**
- * Applies the journal in the local store to the application's state machine. No other class modifies that state
- * machine.
+ * Applies the journal to the application's state machine. The journal is the sequence of committed command batches,
+ * stored in this node's replicated key-value store (journal-store.ts). A batch's *position* is its number in that
+ * sequence. No other class modifies the state machine.
  */
 export class Applier {
   readonly #machine: StateMachine;
@@ -73,8 +74,8 @@ export class Applier {
   }
 
   /**
-   * Passes `consume` the pieces of a snapshot at the position `applied`. The caller must take only one snapshot at a
-   * time, and only while the state is valid.
+   * Takes a snapshot at the current `applied` position, and passes its pieces (the byte strings that the state machine
+   * produces) to `consume`. The caller must take only one snapshot at a time, and only while the state is valid.
    */
   async captureSnapshot<T>(consume: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
     const consumed = consume(snapshotChecked(this.#machine));

@@ -5,7 +5,9 @@ import { abortError, Call, PendingCalls } from '../client/call.js';
 export interface WaitOptions {
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
-  /** The outcome to report if the wait fails: `'unknown'` for proposals, and undefined for queries. */
+  /**
+   * Whether a failed call took effect, as reported in its error: `'unknown'` for proposals, and undefined for queries.
+   */
   readonly outcome: Outcome | undefined;
 }
 
@@ -28,7 +30,10 @@ class Waiter extends Call {
   }
 }
 
-/** Tracks the calls that wait for the local state machine to reach a journal position. */
+/**
+ * Tracks the calls that wait until the local state machine has applied a given position, which is the number of a
+ * command batch in the journal (journal-store.ts).
+ */
 export class ApplyWaiters {
   readonly #hasApplied: (position: number) => boolean;
   readonly #pending: PendingCalls;

@@ -1,4 +1,5 @@
-// Codec for a journal batch, which holds the commands that one node proposed in one turn. Numbers are little-endian.
+// Codec for a batch: the commands that one node proposed in one event-loop iteration, stored as one item of the journal
+// (journal-store.ts). Numbers are little-endian.
 //
 // ```text
 // 0             8          16

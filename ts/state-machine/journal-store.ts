@@ -1,10 +1,10 @@
-// The journal and snapshots of a replicated state machine, stored as keys of its private key-value store. Numbers in
-// keys are big-endian u64.
+// The journal and snapshots of a replicated state machine, stored as keys of its private key-value store. The journal
+// is the sequence of committed command batches, numbered by position. Numbers in keys are big-endian u64.
 //
 // ```text
 // j               the journal's last position
 // j <position>    one batch (batch.ts)
-// h               the current snapshot's SnapshotHead, as JSON
+// h               the current snapshot's metadata (SnapshotHead), as JSON
 // c <id> <n>      chunk n of snapshot <id> (snapshot-framing.ts)
 // w               a fencing key: its revision is the id of the only snapshot that may be written
 // ```
@@ -51,6 +51,7 @@ export class JournalStore extends KeyValueClient {
 
   /** Yields pages of the locally stored batches after `position`. Old batches may already have been deleted. */
   async *batches(position: number): AsyncGenerator<{ position: number; batch: Uint8Array }[]> {
+    // 'k' is the first key after all keys with the prefix 'j'.
     for await (const page of this.scan({ gte: encodeKey('j', position + 1), lt: 'k', ...LOCAL_READ }).pages())
       yield page.map(({ key, value }) => ({ position: Number(Buffer.from(key).readBigUInt64BE(1)), batch: value }));
   }

@@ -20,8 +20,9 @@ interface PendingBatch {
 }
 
 /**
- * Collects the commands of one turn into a batch, and resolves their promises when the local state machine has applied
- * it. The client session of `JournalStore` provides ordering, retries and deduplication, as for any other write.
+ * Collects the commands of one turn (iteration of the event loop) into a batch, appends it to the replicated journal,
+ * and resolves the commands' promises when the local state machine has applied it. The client session of `JournalStore`
+ * provides ordering, retries and deduplication, as for any other write.
  */
 export class Proposer {
   readonly #journalStore: JournalStore;

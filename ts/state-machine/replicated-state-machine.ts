@@ -134,14 +134,14 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   static async open<Result, Query, QueryResult>(
     options: ReplicatedStateMachineOptions<Result, Query, QueryResult>,
   ): Promise<ReplicatedStateMachine<Result, Query, QueryResult>> {
-    validateNodeOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
+    validateNodeOptions('ReplicatedStateMachine.open', options, ['stateMachine', 'snapshotAfterBytes']);
     const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
     assertStateMachine(stateMachine);
     if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
     const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
-    const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'engine' });
+    const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'stateMachine' });
     openedMachines.add(stateMachine);
     const node = await keepAliveUntil(opening).catch((error: unknown) => {
       openedMachines.delete(stateMachine);
@@ -230,7 +230,9 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * const sum = await counter.propose('5');
    */
   propose(command: Bytes, options?: CallOptions): Promise<Result> {
-    return traced('Replica', 'propose', undefined, () => this.#runtime.propose(command, options)) as Promise<Result>;
+    return traced('ReplicatedStateMachine', 'propose', undefined, () =>
+      this.#runtime.propose(command, options),
+    ) as Promise<Result>;
   }
 
   /**
@@ -249,7 +251,9 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * const possiblyOld = await counter.query('sum', { consistency: 'stale' });
    */
   query(query: Query, options?: QueryOptions): Promise<QueryResult> {
-    return traced('Replica', 'query', undefined, () => this.#runtime.query(query, options)) as Promise<QueryResult>;
+    return traced('ReplicatedStateMachine', 'query', undefined, () =>
+      this.#runtime.query(query, options),
+    ) as Promise<QueryResult>;
   }
 
   /**
@@ -320,7 +324,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   }
 }
 
-/** Exposes only the membership methods. Shard operations are excluded because every node needs the whole journal. */
+/** Exposes only the membership methods. Shard operations are excluded because every node needs every command. */
 function membershipOf(cluster: Cluster): ClusterMembership {
   return {
     nodes: (options) => cluster.nodes(options),

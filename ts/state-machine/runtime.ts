@@ -1,10 +1,12 @@
 // Connects the parts that replicate an application's own state machine on one node.
 //
-// Commands and snapshots are stored as keys of a private replicated key-value store (journal-store.ts). proposer.ts appends
-// batches to the journal in that store, applier.ts applies them on every node, and snapshotter.ts compacts the journal.
-// The store provides consensus, sessions, membership, persistence and catch-up.
+// Commands and snapshots are stored as keys of a private replicated key-value store (journal-store.ts). The commands
+// form the *journal*, a sequence of batches that are numbered by position. proposer.ts appends batches to it,
+// applier.ts applies them on every node, and snapshotter.ts compacts it. The store provides consensus, sessions,
+// membership, persistence and catch-up.
 //
-// The public API is in replicated-state-machine.ts. This module may import ts/embed, ts/kv, ts/client and the layers below them.
+// The public API is in replicated-state-machine.ts. This module may import ts/embed, ts/kv, ts/client and the layers
+// below them.
 
 import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';

@@ -1,3 +1,5 @@
+// A snapshot is stored in the replicated key-value store as *chunks*, and a *head* record that names the current
+// snapshot. It replaces a prefix of the *journal*, the numbered sequence of command batches. See journal-store.ts.
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -24,11 +26,12 @@ export interface SnapshotOptions {
 
 // SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
 // Claim:   at every log index, the head refers to a complete snapshot, and all later batches exist.
-// Why:     a head is written only after all its chunks, and only if no newer snapshot was started. So head ids
-//          increase,
-//          and the head that is read after starting a snapshot is the one that it replaces. So positions increase too.
-//          Only two things are deleted: chunks that no future head can refer to, and batches up to the previous head.
-//          Both deletions are safe however late they are applied.
+// Why:     a head is written only after all its chunks, and only if no newer snapshot was started. Head ids therefore
+//          increase, and the head that is read after starting a snapshot is the one that the snapshot replaces. A
+//          snapshot that is not ahead of that head is abandoned, so positions increase too. Only two things are
+//          deleted:
+//          chunks that no future head can refer to, and batches up to the previous head. Both deletions are safe
+//          however late they are applied.
 // Assumes: `JournalStore.putHead` is a conditional write.
 // Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
 /**
@@ -92,6 +95,7 @@ export class Snapshotter {
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
+    // Even position 0 counts as not applied while the state is being restored.
     if (!applier.hasApplied(0))
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));

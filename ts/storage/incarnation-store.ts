@@ -1,8 +1,12 @@
 import { callNative, type Engine } from './native.js';
 
 /**
- * The persistent state for rollback detection: this data directory's incarnations, and the node's record of its peers'
- * incarnations. No method blocks on disk I/O.
+ * The persistent state for rollback detection: noticing that a node's data directory was replaced by an older copy,
+ * which may lack votes or entries that the node has acknowledged.
+ *
+ * An incarnation is one start of a data directory, with a random id. A directory stores its own incarnations, and those
+ * that it has seen of its peers. If a peer remembers an incarnation that this directory lacks, the directory was rolled
+ * back. No method blocks on disk I/O.
  */
 export interface IncarnationStore {
   /** The unique id of the current incarnation, as 16 hex digits. All zeros if incarnations are not tracked. */
@@ -13,7 +17,10 @@ export interface IncarnationStore {
    * Returns the last value passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there is none.
    */
   membershipRecord(): Uint8Array;
-  /** Saves the node's record of its peers. The write is asynchronous and best-effort: a failure is not reported. */
+  /**
+   * Saves the encoded record of the peers and their incarnations. The write is asynchronous and best-effort: a failure
+   * is not reported.
+   */
   setMembershipRecord(record: Uint8Array): void;
   /**
    * Marks the directory as possibly rolled back, so that it may lack votes or entries that it acknowledged. Later
@@ -28,22 +35,22 @@ export class NativeIncarnationStore implements IncarnationStore {
 
   constructor(engine: Engine) {
     this.#engine = engine;
-    this.current = engine.opening();
+    this.current = engine.incarnation();
   }
 
   has(incarnation: string): boolean {
-    return this.#engine.hasOpening(incarnation);
+    return this.#engine.hasIncarnation(incarnation);
   }
 
   membershipRecord(): Uint8Array {
-    return this.#engine.notes();
+    return this.#engine.membershipRecord();
   }
 
   setMembershipRecord(record: Uint8Array): void {
-    callNative(() => this.#engine.setNotes(record));
+    callNative(() => this.#engine.setMembershipRecord(record));
   }
 
   setRollbackSuspected(reason: string): void {
-    callNative(() => this.#engine.setDoubt(reason));
+    callNative(() => this.#engine.setRollbackSuspected(reason));
   }
 }

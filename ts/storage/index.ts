@@ -1,9 +1,9 @@
 // The WAL, state machine and snapshots of one data directory, as a TypeScript interface to the Rust storage engine.
 //
-// Once per turn, the caller submits encoded records, indexes to apply, and reads. It gets back WAL sequence numbers and
-// encoded results, and learns from `poll` how far writes are durable and applied. This layer does not decide which
-// entries are committed (ts/raft, ts/multiraft), and does not interpret commands, which Rust verifies and applies. It
-// imports only ts/base, and loads the native addon only through native.ts.
+// Once per event-loop turn, the caller submits encoded log entries (records), indexes to apply, and reads. It gets back
+// WAL sequence numbers and encoded results, and learns from `Storage.poll` how far writes are durable and applied. This
+// layer does not decide which entries are committed (ts/raft, ts/multiraft), and does not interpret commands, which
+// Rust verifies and applies. It imports only ts/base, and loads the native addon only through native.ts.
 //
 // Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 

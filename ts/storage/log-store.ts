@@ -3,7 +3,9 @@ import { callNative, type Engine } from './native.js';
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
 export const RECORD_KINDS = { noop: 1, commands: 2, conf: 3, split: 4 } as const;
-/** The count of numbers that `inspectRecords` writes per record. `RECORD_INFO` gives the offset of each. */
+/**
+ * The number of array elements that `inspectRecords` writes per record. `RECORD_INFO` gives the offset of each field.
+ */
 export const RECORD_INFO_LENGTH = 8;
 export const RECORD_INFO = {
   index: 0,
@@ -17,19 +19,25 @@ export const RECORD_INFO = {
 } as const;
 
 /**
- * The WAL that all groups of a node share. Everything that is submitted in one turn shares one fsync.
+ * The WAL that all Raft groups of a node share. It stores records: encoded log entries with a header and a checksum.
+ * Everything that is submitted in one event-loop turn shares one fsync.
  *
  * Buffers are only borrowed for the duration of a call. No method blocks on disk I/O.
  */
 export interface LogStore {
   /**
-   * Verifies the CommandBatch in bytes[start..end). Returns its number of top-level commands, or the negated wire
-   * number of the error.
+   * Verifies the encoded CommandBatch in bytes[start..end). Returns its number of top-level commands, or the negated
+   * numeric code of the error (see `errorCodeFromWire`).
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
    * Finishes a record in place: writes its header and checksum to the RECORD_HEADER_BYTES at `start`, and pads the
    * payload with zeros to a multiple of 8 bytes. Returns the end offset of the record.
+   *
+   * @param kind - A value of `RECORD_KINDS`.
+   * @param time - The log time in milliseconds: the leader's clock as stored in the log, which decides key expiry.
+   * @param firstRevision - The revision of the entry's first command.
+   * @param count - The number of commands in the entry.
    */
   sealRecord(
     buffer: Uint8Array,
@@ -78,7 +86,7 @@ export interface LogStore {
   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number;
   /**
    * Like `readTail`, but reads from disk and verifies checksums. The records arrive through `Storage.takeResponses`,
-   * under `tag`.
+   * labeled with `tag`, a request id that the caller chooses.
    */
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void;
   /**

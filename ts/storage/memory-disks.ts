@@ -4,7 +4,7 @@ import { callNative, loadAddon } from './native.js';
 
 /** Deletes an in-memory disk that is no longer in use. */
 export function deleteMemoryDisk(name: string): void {
-  loadAddon().Engine.forgetMemory(name);
+  loadAddon().Engine.deleteMemoryDisk(name);
 }
 
 /**
@@ -14,16 +14,17 @@ export function deleteMemoryDisk(name: string): void {
  *   directory.
  */
 export function copyMemoryDisk(from: string, to: string): void {
-  callNative(() => loadAddon().Engine.copyMemory(from, to));
+  callNative(() => loadAddon().Engine.copyMemoryDisk(from, to));
 }
 
 /**
- * Returns the record from `IncarnationStore.setMembershipRecord` that a restart would read from an in-memory disk.
+ * Returns the node's saved record of its peers (`IncarnationStore.setMembershipRecord`), as a restart would read it
+ * from an in-memory disk.
  *
  * @throws {@link EraftError} `ERAFT_DATA_MISSING` if the disk has no data directory.
  */
 export function readMemoryDiskMembership(name: string): Uint8Array {
-  return callNative(() => loadAddon().Engine.memoryNotes(name));
+  return callNative(() => loadAddon().Engine.readMemoryDiskMembership(name));
 }
 
 /**
@@ -31,7 +32,7 @@ export function readMemoryDiskMembership(name: string): Uint8Array {
  * disk, except for RocksDB's own background flushes. The limit persists across crashes.
  */
 export function setMemoryDiskCapacity(name: string, bytes: number): void {
-  callNative(() => loadAddon().Engine.limitMemory(name, bytes));
+  callNative(() => loadAddon().Engine.setMemoryDiskCapacity(name, bytes));
 }
 
 /**
@@ -39,7 +40,7 @@ export function setMemoryDiskCapacity(name: string, bytes: number): void {
  * fails, but does not retry a flush. The counts persist across crashes; pass zeros to clear them.
  */
 export function injectStoreFailures(name: string, writes: number, flushes: number): void {
-  callNative(() => loadAddon().Engine.failMemoryStore(name, writes, flushes));
+  callNative(() => loadAddon().Engine.injectStoreFailures(name, writes, flushes));
 }
 
 /**
@@ -47,16 +48,16 @@ export function injectStoreFailures(name: string, writes: number, flushes: numbe
  * same value.
  */
 export function setMemoryDiskSessionLimit(name: string, sessions: number): void {
-  callNative(() => loadAddon().Engine.limitMemorySessions(name, sessions));
+  callNative(() => loadAddon().Engine.setMemoryDiskSessionLimit(name, sessions));
 }
 
 /**
- * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame. `seed` selects the frame from
- * those that later WAL data proves to have been durable. Returns a one-line description, or '' if there is no such
- * frame.
+ * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame, which `seed` selects. Only
+ * frames that later WAL data proves to have been durable are eligible, so recovery cannot mistake the damage for a torn
+ * write. Returns a one-line description, or '' if there is no such frame.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */
 export function corruptMemoryDisk(name: string, seed: number): string {
-  return callNative(() => loadAddon().Engine.rotMemory(name, seed));
+  return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed));
 }

@@ -1,4 +1,4 @@
-// Implements `Storage` with the native addon.
+// Implements `Storage` with the native addon. The methods are documented in storage.ts.
 
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { type IncarnationStore, NativeIncarnationStore } from './incarnation-store.js';
@@ -20,6 +20,7 @@ import type {
   StorageStats,
 } from './storage.js';
 
+/** The number of values that the addon's `poll` writes. `NativeStorage.poll` shows their order. */
 const PROGRESS_FIELD_COUNT = 13;
 
 /**
@@ -41,6 +42,7 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
  * Returns this thread's handle on a storage that another thread has opened. Results and responses are delivered to the
  * handle that requested them.
  *
+ * @param token - The `Storage.token` of the open storage.
  * @throws {@link EraftError} `ERAFT_CLOSED` if no open storage has this token.
  */
 export function attachStorage(token: number, onProgress: () => void): Storage {
@@ -109,11 +111,11 @@ class NativeStorage implements Storage {
   }
 
   takeSplitChildren(): readonly SplitChild[] {
-    return callNative(() => this.#engine.births());
+    return callNative(() => this.#engine.takeSplitChildren());
   }
 
   hasUnreportedSplitChild(): boolean {
-    return callNative(() => this.#engine.isBirthDue());
+    return callNative(() => this.#engine.hasUnreportedSplitChild());
   }
 
   removeReplica(group: number, replica: number, tag: number): void {
@@ -121,7 +123,7 @@ class NativeStorage implements Storage {
   }
 
   tombstones(): readonly ReplicaTombstone[] {
-    return callNative(() => this.#engine.removedGroups());
+    return callNative(() => this.#engine.tombstones());
   }
 
   poll(): StorageProgress {
@@ -152,12 +154,12 @@ class NativeStorage implements Storage {
   }
 
   takeResponses(out: Uint8Array, outStart: number): number {
-    return this.#engine.answers(out, outStart);
+    return this.#engine.takeResponses(out, outStart);
   }
 
   markInitialized(): void {
     try {
-      this.#engine.setMemberKnown();
+      this.#engine.markInitialized();
       this.#identity = this.#engine.identity();
     } catch (error) {
       throw toEraftError(error);

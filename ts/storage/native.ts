@@ -7,18 +7,18 @@ import { ERRORS, EraftError, type ErrorCode } from '../base/errors.js';
 type Addon = typeof import('#native');
 export type Engine = InstanceType<Addon['Engine']>;
 export type {
-  EngineBirth,
   EngineDamage,
+  EngineDescriptor,
   EngineDigest,
   EngineDurable,
   EngineGroup,
   EngineIdentity,
-  EngineLoan,
   EngineOptions,
-  EnginePlace,
-  EngineRemoved,
   EngineSnapshot,
+  EngineSplitChild,
   EngineStats,
+  EngineTombstone,
+  EngineTxnLock,
 } from '#native';
 
 /** In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle. */
@@ -45,7 +45,7 @@ export function loadAddon(): Addon {
 }
 
 /** Returns the native functions that access the operating system's scheduler. */
-export function loadOsScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'> {
+export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus'> {
   return loadAddon();
 }
 

@@ -1,4 +1,5 @@
-// Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery.
+// Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery (making a new
+// cluster from one node's data after the quorum was lost). The `Inspected*` types describe JSON that the addon builds.
 import { EraftError } from '../base/errors.js';
 import { loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
@@ -25,13 +26,13 @@ export interface InspectedSnapshot {
   readonly kind: 'snapshot';
   readonly version: number;
   readonly id: string;
-  readonly founders: string;
+  readonly bootstrapId: string;
   /** The cluster id, or '' if the cluster had none yet. */
   readonly cluster: string;
   readonly group: number;
   readonly index: number;
   readonly term: number;
-  /** The log time in milliseconds. */
+  /** The log time in milliseconds: the leader's clock as stored in the log, which decides key expiry. */
   readonly time: number;
   readonly revision: number;
   readonly nextRevision: number;
@@ -55,14 +56,14 @@ export interface InspectedSnapshot {
    * A description of the keys that a store restored from this file would lack, or '' if it is complete. Absent for a
    * node's internal snapshots.
    */
-  readonly missing?: string;
+  readonly missingRanges?: string;
 }
 
 /** A backup file that holds the snapshots of several shards, in key order. */
 export interface InspectedBackup {
   readonly kind: 'backup';
   readonly snapshots: readonly InspectedSnapshot[];
-  readonly missing: string;
+  readonly missingRanges: string;
 }
 
 export interface InspectedLog {
@@ -91,10 +92,10 @@ export interface InspectedStoreGroup {
 
 export interface InspectedDataDir {
   readonly kind: 'data';
-  readonly founders: string;
-  readonly replica: number;
+  readonly bootstrapId: string;
+  readonly nodeId: number;
   readonly uid: string;
-  readonly blank: boolean;
+  readonly uninitialized: boolean;
   /** The id of the snapshot from which the directory was restored. Absent if the directory started empty. */
   readonly backup?: string;
   readonly log?: InspectedLog;
@@ -113,7 +114,7 @@ export type InspectionResult = InspectedSnapshot | InspectedBackup | InspectedLo
 export async function inspectBackup(path: string): Promise<Omit<InspectedBackup, 'kind'>> {
   const result = await inspectFiles(path);
   if (result.kind === 'backup') return result;
-  if (result.kind === 'snapshot') return { snapshots: [result], missing: result.missing ?? '' };
+  if (result.kind === 'snapshot') return { snapshots: [result], missingRanges: result.missingRanges ?? '' };
   throw new EraftError('ERAFT_CONFIG', `${path} is not a backup`);
 }
 
@@ -136,8 +137,9 @@ export async function inspectFiles(path: string): Promise<InspectionResult> {
  * Restores the backup `file` into an absent or empty data directory, for one node of a new cluster with the membership
  * `conf`. Revisions and log indexes continue from the backup.
  *
- * The directory is later opened with the bootstrap id in `options`. The id that it presents to peers also includes the
- * backup's id, so all nodes of the new cluster must be restored from the same file.
+ * The directory must later be opened with the same `options.bootstrapId`, which identifies the new cluster. The node
+ * combines that id with the backup's id when it connects to peers, so all nodes of the new cluster must be restored
+ * from the same file.
  *
  * After a crash, the directory is empty, fully restored, or rejected when it is opened.
  *

@@ -16,8 +16,8 @@ export interface StorageTuning {
   /** The size of the recent log records that are cached in memory for replication and apply. Default: 64 MiB. */
   readonly tailBytes: number;
   /**
-   * The size at which a WAL write stops taking further records. It bounds how long a vote waits for the disk. Default:
-   * 1 MiB.
+   * The size at which a WAL write stops taking further log entries. It bounds how long a vote waits behind other
+   * writes. Default: 1 MiB.
    */
   readonly frameBytesMax: number;
   /** Whether to write the WAL with direct I/O, if the file system supports it. Default: true. */
@@ -38,7 +38,10 @@ export interface StorageTuning {
   readonly compression: 'lz4' | 'zstd' | 'none';
   /** The number of threads for reads that miss the caches. Default: 2. */
   readonly readThreads: number;
-  /** The maximum size of an apply batch that may run on the JavaScript thread. Zero disables this. Default: 64 KiB. */
+  /**
+   * The maximum size of the committed entries that are applied at once on the JavaScript thread, rather than on a
+   * background thread. With zero, all are applied in the background. Default: 64 KiB.
+   */
   readonly inlineBytesMax: number;
   /**
    * The maximum size of the records that are queued for the WAL. Beyond it, writes fail with `ERAFT_OVERLOADED`.
@@ -53,15 +56,15 @@ export interface StorageTuning {
    * The maximum size of the read responses that are waiting to be collected. Beyond it, reads fail with
    * `ERAFT_OVERLOADED`. Default: 64 MiB.
    */
-  readonly answersBytesMax: number;
+  readonly responsesBytesMax: number;
   /**
    * The store is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB.
    */
   readonly flushLogBytes: number;
-  /** The maximum number of read snapshots that scans may hold at a time. Default: 64. */
-  readonly viewsMax: number;
-  /** The time after which an unused read snapshot is released. Default: 10 minutes. */
-  readonly viewIdleMs: number;
+  /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
+  readonly readSnapshotsMax: number;
+  /** The time after which a scan's unused RocksDB snapshot is released. Default: 10 minutes. */
+  readonly readSnapshotIdleMs: number;
 }
 
 export const STORAGE_DEFAULTS: StorageTuning = {
@@ -77,10 +80,10 @@ export const STORAGE_DEFAULTS: StorageTuning = {
   inlineBytesMax: 64 * KiB,
   queueBytesMax: 64 * MiB,
   resultsBytesMax: 16 * MiB,
-  answersBytesMax: 64 * MiB,
+  responsesBytesMax: 64 * MiB,
   flushLogBytes: 128 * MiB,
-  viewsMax: 64,
-  viewIdleMs: 600_000, // Only for scans abandoned by a live client; a disconnect releases them earlier.
+  readSnapshotsMax: 64,
+  readSnapshotIdleMs: 600_000, // Only for scans abandoned by a live client; a disconnect releases them earlier.
 };
 
 /** Beyond this, sleeping and waking up is much cheaper than polling. */
@@ -117,16 +120,19 @@ export interface StorageOptions extends Optional<StorageTuning> {
    * with `ERAFT_DATA_MISSING`.
    */
   readonly nodeId: number;
-  /** The directory id to use if the directory is new, as 16 hex digits. Default: random. */
+  /**
+   * The directory id, which distinguishes this data directory from any other with the same node id, as 16 hex digits.
+   * Used only if the directory is new. Default: random.
+   */
   readonly uid?: string | undefined;
   /**
-   * The bootstrap id, as 32 hex digits. It is the same on all nodes of the initial cluster. '' accepts the stored id,
-   * or generates a random one for a new standalone store.
+   * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. '' accepts
+   * the stored id, or generates a random one for a new single-node store.
    */
   readonly bootstrapId: string;
   /**
-   * Called when there is progress to collect, at most once until the next `poll`. It does not keep the process alive,
-   * and is never called in stepped mode.
+   * Called when `Storage.poll` has something new to report, at most once until the next `poll`. It does not keep the
+   * process alive, and is never called in stepped mode.
    */
   readonly onProgress: () => void;
   /** In 'stepped' mode, for the simulator, there are no threads and all work happens in `step`. Default: 'threads'. */
@@ -136,8 +142,8 @@ export interface StorageOptions extends Optional<StorageTuning> {
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
-   * Whether to record each incarnation (see `IncarnationStore`). Needed if the node has or may get peers. Default: the
-   * value of `repair`.
+   * Whether to record a random id for each start, so that peers can detect a rolled-back directory (see
+   * `IncarnationStore`). Needed if the node has or may get peers. Default: the value of `repair`.
    */
   readonly trackIncarnations?: boolean | undefined;
   /**
@@ -163,14 +169,14 @@ export function toEngineOptions(options: StorageOptions): EngineOptions {
   const memoryDisk = options.memoryDisk ?? '';
   return {
     dir: memoryDisk === '' ? resolve(options.dir) : options.dir,
-    replica: options.nodeId,
+    nodeId: options.nodeId,
     uid: options.uid ?? '',
-    founders: options.bootstrapId,
+    bootstrapId: options.bootstrapId,
     entropy: options.entropy ?? randomBytes(32).toString('hex'),
     mode: options.mode ?? 'threads',
-    memory: memoryDisk,
+    memoryDisk,
     mustExist: options.mustExist ?? false,
-    noteOpenings: options.trackIncarnations ?? options.repair ?? false,
+    trackIncarnations: options.trackIncarnations ?? options.repair ?? false,
     repair: options.repair ?? false,
     ...withDefaultTuning(options),
   };
@@ -191,9 +197,9 @@ function withDefaultTuning(options: Optional<StorageTuning>): StorageTuning {
     inlineBytesMax: options.inlineBytesMax ?? defaults.inlineBytesMax,
     queueBytesMax: options.queueBytesMax ?? defaults.queueBytesMax,
     resultsBytesMax: options.resultsBytesMax ?? defaults.resultsBytesMax,
-    answersBytesMax: options.answersBytesMax ?? defaults.answersBytesMax,
+    responsesBytesMax: options.responsesBytesMax ?? defaults.responsesBytesMax,
     flushLogBytes: options.flushLogBytes ?? defaults.flushLogBytes,
-    viewsMax: options.viewsMax ?? defaults.viewsMax,
-    viewIdleMs: options.viewIdleMs ?? defaults.viewIdleMs,
+    readSnapshotsMax: options.readSnapshotsMax ?? defaults.readSnapshotsMax,
+    readSnapshotIdleMs: options.readSnapshotIdleMs ?? defaults.readSnapshotIdleMs,
   };
 }

@@ -17,12 +17,12 @@ export interface SnapshotAnnouncement {
 const NO_CONF = new Uint8Array(0);
 
 /**
- * The snapshots of the groups in a data directory. They are created in the background, transferred in chunks, and
+ * The Raft snapshots of the groups in a data directory. They are created in the background, transferred in chunks, and
  * installed atomically.
  *
- * No method blocks on disk I/O. Slow operations respond through `Storage.takeResponses` under the caller's `tag`, with
- * status 0 or with the wire number and message of an error. In stepped mode, `Storage.step` performs them one chunk at
- * a time.
+ * No method blocks on disk I/O. A slow operation takes a `tag`, a request id that the caller chooses. Its response
+ * arrives through `Storage.takeResponses` with that tag, and holds either the result or an error. In the simulator,
+ * `Storage.step` performs these operations one chunk at a time.
  *
  * Chunks are numbered from 0, and each has its own checksum. The first is the header, and the last is a trailer that
  * proves completeness. Their concatenation is the snapshot file, which is also a valid backup
@@ -38,10 +38,13 @@ export interface SnapshotStore {
    */
   create(group: number, tag: number): void;
   /**
-   * Opens a snapshot stream for a backup, which needs no local disk space. It reads from a cross-shard snapshot, or
-   * from the applied state if `crossShardId` is zero. The response is the stream id, as a little-endian u32.
+   * Opens a snapshot stream for a backup, which needs no local disk space. The response is the stream id, as a
+   * little-endian u32.
    *
    * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
+   *
+   * @param crossShardId - The point-in-time view of several shards to read from (`StateMachine.pinCrossShardSnapshot`),
+   *   or zero to read the applied state.
    */
   openStream(group: number, crossShardId: number, tag: number): void;
   /**
@@ -52,9 +55,9 @@ export interface SnapshotStore {
   /** Must be called for every stream, because an open stream prevents overwritten data from being reclaimed. */
   closeStream(stream: number): void;
   /**
-   * Returns the most recently created or received snapshot, or null. Allocates.
+   * Returns the most recently created or received snapshot, or null. Each call allocates a new object.
    *
-   * Older snapshots are deleted, and so is this one once the log is compacted past it, unless they are retained.
+   * Older snapshots are deleted, and so is this one once the log is compacted past it, unless `retain` protects them.
    */
   latest(group: number): Snapshot | null;
   /**

@@ -1,4 +1,4 @@
-import { callNative, type Engine, type EngineLoan, type EnginePlace, toEraftError } from './native.js';
+import { callNative, type Engine, type EngineDescriptor, type EngineTxnLock, toEraftError } from './native.js';
 
 /**
  * The header of each record that `takeResults` writes: index u64, term u64, batches u32, bytes u32, group u32, zero
@@ -17,19 +17,27 @@ export const RESPONSE_HEADER_BYTES = 16;
 export const CACHED_READ = { absent: -1, notInMemory: -2, bufferTooSmall: -3 } as const;
 
 /**
- * A group's key range [start, end), in which an empty bound means unbounded. `system` is true if the group holds system
- * keys instead of user keys. `bytes` is its approximate size on disk.
+ * A group's key range [start, end), in which an empty bound means unbounded. `system` is true if the group holds
+ * cluster metadata instead of user keys. `bytes` is its approximate size on disk.
  */
-export type GroupRange = Readonly<EnginePlace>;
-
-/** The keys of a transaction lock, from `first` to `last` inclusive, and the group that coordinates the transaction. */
-export type TransactionLockInfo = Readonly<EngineLoan>;
+export type GroupRange = Readonly<EngineDescriptor>;
 
 /**
- * The key-value state machine of all groups. Calls process a whole turn's work, not single commands.
+ * The keys that a cross-shard transaction has locked in one shard, from `first` to `last` inclusive, and the group that
+ * coordinates the transaction.
+ */
+export type TransactionLockInfo = Readonly<EngineTxnLock>;
+
+/**
+ * The key-value state machine of all Raft groups on a node, stored in RocksDB. Each call processes the work of a whole
+ * event-loop turn, not a single command.
  *
- * Data, sessions and the applied index are written atomically. Entries that were executed but not applied before a
- * crash are executed again, with the same results.
+ * A committed entry passes through three stages. It is *executed* when its results are computed in memory, *applied*
+ * when its changes are written to RocksDB, and *flushed* when they are durable there. Data, client sessions and the
+ * applied index are written atomically. Entries that a crash undoes are executed again, with the same results.
+ *
+ * An asynchronous method takes a `tag`, a request id that the caller chooses. Its response arrives through
+ * `Storage.takeResponses` with that tag. ReadBatch, ScanRequest and similar names are FlatBuffers tables in proto/.
  */
 export interface StateMachine {
   /**
@@ -78,8 +86,8 @@ export interface StateMachine {
    */
   scan(group: number, tag: number, buffer: Uint8Array, start: number, end: number): void;
   /**
-   * Reads one page of the change log for a ChangeRequest. The ChangePage arrives through `Storage.takeResponses`, under
-   * `tag`.
+   * Reads one page of the change log, from which watches are served, for a ChangeRequest. The ChangePage arrives
+   * through `Storage.takeResponses`, under `tag`.
    */
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
@@ -90,14 +98,15 @@ export interface StateMachine {
   /** Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. */
   findExpired(group: number, tag: number): void;
   /**
-   * Returns a lower bound on the log time of the next expiry in the executed state, or Infinity if no key has a TTL.
+   * Returns a lower bound on the time at which the next key expires in the executed state, or Infinity if no key has a
+   * TTL. The value is in log time: the leader's clock as stored in log entries.
    */
   nextExpiry(group: number): number;
-  /** Releases a scan's read snapshot. Unknown ids are ignored. */
+  /** Releases the RocksDB snapshot from which a scan reads its pages. Unknown ids are ignored. */
   closeReadSnapshot(snapshotId: number): void;
   /**
-   * Pins the group's applied state as part of a cross-shard snapshot. Reads, scans and streams that specify
-   * `snapshotId` see that state until `closeCrossShardSnapshot`.
+   * Pins the group's applied state as part of a cross-shard snapshot, a point-in-time view of several shards. Reads,
+   * scans and streams that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
    */
   pinCrossShardSnapshot(snapshotId: number, group: number): void;
   /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
@@ -113,13 +122,16 @@ export interface StateMachine {
   appliedIndex(group: number): number;
   /** Returns the last applied revision. */
   revision(group: number): number;
-  /** Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Allocates. */
+  /** Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Each call allocates. */
   clusterId(group: number): string;
-  /** Returns the group's key range, or null if the group has no local state or has applied nothing yet. Allocates. */
+  /**
+   * Returns the group's key range, or null if the group has no local state or has applied nothing yet. Each call
+   * allocates.
+   */
   keyRange(group: number): GroupRange | null;
   /**
-   * Returns the transaction locks in the applied state for which the group is a participant or the coordinator.
-   * Allocates.
+   * Returns the cross-shard transaction locks in the applied state that are on this group's keys, or that belong to a
+   * transaction which it coordinates. Each call allocates.
    */
   transactionLocks(group: number): TransactionLockInfo[];
   /** Returns the last applied index that is durable in the store, which is the limit for `LogStore.compact`. */
@@ -137,7 +149,7 @@ export class NativeStateMachine implements StateMachine {
   }
 
   execute(group: number, to: number): boolean {
-    return callNative(() => this.#engine.evaluate(group, to));
+    return callNative(() => this.#engine.execute(group, to));
   }
 
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
@@ -153,11 +165,11 @@ export class NativeStateMachine implements StateMachine {
   startDeferredApply(): void {
     if (!this.#hasQueued) return;
     this.#hasQueued = false;
-    callNative(() => this.#engine.writeLate());
+    callNative(() => this.#engine.startDeferredApply());
   }
 
   takeResults(out: Uint8Array, outStart: number): number {
-    return this.#engine.results(out, outStart);
+    return this.#engine.takeResults(out, outStart);
   }
 
   read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number {
@@ -173,7 +185,7 @@ export class NativeStateMachine implements StateMachine {
   }
 
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void {
-    callNative(() => this.#engine.weigh(group, tag, startKey, bytes));
+    callNative(() => this.#engine.measureSize(group, tag, startKey, bytes));
   }
 
   findExpired(group: number, tag: number): void {
@@ -181,31 +193,31 @@ export class NativeStateMachine implements StateMachine {
   }
 
   nextExpiry(group: number): number {
-    return callNative(() => this.#engine.dueAt(group));
+    return callNative(() => this.#engine.nextExpiry(group));
   }
 
   pinCrossShardSnapshot(snapshotId: number, group: number): void {
-    callNative(() => this.#engine.pinCut(snapshotId, group));
+    callNative(() => this.#engine.pinCrossShardSnapshot(snapshotId, group));
   }
 
   closeCrossShardSnapshot(snapshotId: number): void {
     try {
-      this.#engine.closeCut(snapshotId);
+      this.#engine.closeCrossShardSnapshot(snapshotId);
     } catch {
       // The storage is closed, which has already released its snapshots.
     }
   }
 
   closeReadSnapshot(snapshotId: number): void {
-    callNative(() => this.#engine.closeView(snapshotId));
+    callNative(() => this.#engine.closeReadSnapshot(snapshotId));
   }
 
   getCached(group: number, key: Uint8Array, out: Uint8Array): number {
-    return callNative(() => this.#engine.peek(group, key, out));
+    return callNative(() => this.#engine.getCached(group, key, out));
   }
 
   executedIndex(group: number): number {
-    return callNative(() => this.#engine.evaluated(group));
+    return callNative(() => this.#engine.executed(group));
   }
 
   appliedIndex(group: number): number {
@@ -217,15 +229,15 @@ export class NativeStateMachine implements StateMachine {
   }
 
   clusterId(group: number): string {
-    return callNative(() => this.#engine.cluster(group));
+    return callNative(() => this.#engine.clusterId(group));
   }
 
   keyRange(group: number): GroupRange | null {
-    return callNative(() => this.#engine.place(group));
+    return callNative(() => this.#engine.descriptor(group));
   }
 
   transactionLocks(group: number): TransactionLockInfo[] {
-    return callNative(() => this.#engine.loans(group));
+    return callNative(() => this.#engine.transactionLocks(group));
   }
 
   flushedIndex(group: number): number {

@@ -1,16 +1,17 @@
-// The interface through which the higher layers use a data directory.
+// The interface through which the higher layers use a data directory: the WAL, state machine and snapshots of all Raft
+// groups on one node. native-storage.ts implements it with the Rust storage engine.
 import type { EraftError } from '../base/errors.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LogStore } from './log-store.js';
 import type {
-  EngineBirth,
   EngineDamage,
   EngineDigest,
   EngineDurable,
   EngineGroup,
   EngineIdentity,
-  EngineRemoved,
+  EngineSplitChild,
   EngineStats,
+  EngineTombstone,
 } from './native.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
@@ -33,20 +34,24 @@ export type StorageDigest = Readonly<EngineDigest>;
 export type DurableLog = Readonly<EngineDurable>;
 
 /**
- * A group that a split has created on this node. The index, term and log time are those of the split entry, and the
- * child's log starts after it. Its revisions continue from `revision`, and `conf` is its ConfState.
+ * A group that a shard split has created on this node. Its index, term and time are those of the split entry in the
+ * parent's log, and its own log starts after that index. Its revisions continue from `revision`, and `conf` is its
+ * encoded ConfState.
  */
-export type SplitChild = Readonly<EngineBirth>;
+export type SplitChild = Readonly<EngineSplitChild>;
 /** Marks a replica, and all replicas of its group with lower ids, as permanently removed from this node. */
-export type ReplicaTombstone = Readonly<EngineRemoved>;
+export type ReplicaTombstone = Readonly<EngineTombstone>;
 
 /** The storage engine's progress counters. Every `poll` reuses the same object, so do not retain it. */
 export interface StorageProgress {
-  /** All submissions up to this WAL sequence number are durable. */
+  /** All WAL submissions up to this sequence number, which `LogStore.submit` returns, are durable. */
   durableSeq: number;
   /** The terms and votes up to this WAL sequence number are durable. They are written ahead of queued records. */
   durableHardStateSeq: number;
-  /** The wire number of the error with which the storage failed, or zero if it has not failed. */
+  /**
+   * The numeric code of the error with which the storage failed (see `errorCodeFromWire`), or zero if it has not
+   * failed.
+   */
   failureCode: number;
   /** While this is true, the caller must not accept new writes. */
   diskFull: boolean;
@@ -86,31 +91,38 @@ export interface Storage {
    * durable yet, but later submissions for it are ordered after that write.
    */
   takeSplitChildren(): readonly SplitChild[];
-  /** Returns whether `takeSplitChildren` has yet to return the child of a split that `keyRange` may already reflect. */
+  /**
+   * Returns whether a split has created a group that `takeSplitChildren` has not returned yet. `StateMachine.keyRange`
+   * may already show the parent's reduced range.
+   */
   hasUnreportedSplitChild(): boolean;
   /**
-   * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. An empty
-   * response arrives under `tag` once that is durable; the group must not be used until then. The group can later
-   * return to this node through a snapshot, with a higher replica id.
+   * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. Once that
+   * is durable, `takeResponses` returns an empty response with `tag`; the group must not be used until then. The group
+   * can later return to this node through a snapshot, with a higher replica id.
    */
   removeReplica(group: number, replicaId: number, tag: number): void;
   /** Returns the tombstones of all removed replicas. */
   tombstones(): readonly ReplicaTombstone[];
-  /** Reads the progress counters and re-arms `onProgress`. Call it once per turn. */
+  /**
+   * Reads the progress counters, and allows `StorageOptions.onProgress` to be called again. Call it once per event-loop
+   * turn.
+   */
   poll(): StorageProgress;
   /** Returns the error with which the storage failed, or undefined if it has not failed. */
   failure(): EraftError | undefined;
   /**
    * Moves the queued responses of asynchronous operations, such as `fetch`, `read`, `scan` and snapshot calls, to
-   * `out`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A nonzero status is the wire
-   * number of an error, and the bytes are its message.
+   * `out`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. The tag is the request id that
+   * the caller passed to the operation. A nonzero status is the numeric code of an error, and the bytes are its
+   * message.
    *
    * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` needs n bytes.
    */
   takeResponses(out: Uint8Array, outStart: number): number;
   /**
-   * Marks the directory as initialized, and blocks until that is durable. Called once in a node's life, before its
-   * first vote or acknowledgement.
+   * Records that the node has started to take part in its cluster, and blocks until that is durable. Called once in a
+   * node's life, before its first vote or acknowledgement.
    */
   markInitialized(): void;
   /**
@@ -120,7 +132,7 @@ export interface Storage {
    * @throws {@link EraftError} `ERAFT_IO` or `ERAFT_DISK_FULL`, in which case the mark remains.
    */
   setRepaired(group: number): void;
-  /** Returns statistics for metrics. Allocates. */
+  /** Returns statistics for metrics. Each call allocates. */
   stats(): StorageStats;
   /**
    * Returns the applied index and a 24-digit hex checksum of the group's data, sessions, stored results, index, term
@@ -128,7 +140,9 @@ export interface Storage {
    * thread, so it is meant for tests and tools.
    */
   digest(group: number): StorageDigest;
-  /** Returns the part of the group's log that is guaranteed to survive a crash. More may survive. Allocates. */
+  /**
+   * Returns the part of the group's log that is guaranteed to survive a crash. More may survive. Each call allocates.
+   */
   durableLog(group: number): DurableLog;
   /**
    * On a handle from `openStorage`, closes the storage for all threads. On one from `attachStorage`, only detaches.
@@ -136,8 +150,8 @@ export interface Storage {
    */
   close(): Promise<void>;
   /**
-   * In stepped mode, performs one unit of work: a WAL frame, an apply batch, a read, a snapshot chunk or maintenance.
-   * Returns false if there was none.
+   * In stepped mode, which the simulator uses instead of background threads, performs one unit of work: a WAL write, a
+   * store write, a read, a snapshot chunk or maintenance. Returns false if there was none.
    */
   step(): boolean;
   /** In stepped mode, sets the clock by which idle read snapshots expire, in milliseconds. */
@@ -147,7 +161,7 @@ export interface Storage {
    * lost or torn.
    */
   crash(seed: number): void;
-  /** Injects `fault` into the n-th next file operation on an in-memory disk. The next one is 1. */
+  /** Injects `fault` into the n-th file operation from now on an in-memory disk, counting from 1. */
   failOperation(n: number, fault: DiskFault): void;
   /** Sets the capacity of an in-memory disk, like `setMemoryDiskCapacity`. */
   setCapacity(bytes: number): void;

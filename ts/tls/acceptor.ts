@@ -26,8 +26,8 @@ interface PendingConnection {
   readonly socket: Socket;
   readonly timer: Timer;
   /**
-   * The listener's setting, restored on admission. Until then it is off, so that a disconnect frees the slot
-   * immediately.
+   * The socket's original setting, which is restored once the connection is admitted. Until then it is off, so that a
+   * client's disconnect closes the socket immediately.
    */
   readonly allowHalfOpen: boolean;
 }
@@ -130,12 +130,14 @@ export class TlsAcceptor {
     this.#admit(socket);
   }
 
+  /** Returns the reason to reject the client's certificate, or '' if it is acceptable. */
   #checkCertificate(socket: TLSSocket): string {
     const hasCertificate = socket.getPeerCertificate()?.raw !== undefined;
     if (hasCertificate && !socket.authorized)
       return `the client certificate ${describeCertificateError(String(socket.authorizationError))}`;
     if (this.#options.accepts === 'nodes') {
       if (!hasCertificate) return 'this port is for nodes and requires a node certificate, but none was presented';
+      // `checkNodeIdentity(0, 0)` returns the message for a certificate that names no node.
       return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : '';
     }
     const isMissing = this.#tls.options.requireClientCert === true && authenticatedClientName(socket) === undefined;

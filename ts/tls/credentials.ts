@@ -27,7 +27,7 @@ export interface TlsCredentials {
 
 const FILE_BYTES_MAX = 4 * MiB;
 const CHAIN_LENGTH_MAX = 10;
-/** Results from concatenating files that lack a final line break. OpenSSL then finds neither certificate. */
+/** Matches the result of concatenating files that lack a final line break. OpenSSL then finds neither certificate. */
 const MISSING_LINE_BREAK = /-----END CERTIFICATE-----[ \t]*-----BEGIN/;
 const FIELD_DESCRIPTIONS = { ca: 'the CA certificate', cert: 'the certificate', key: 'the key' } as const;
 const FILE_ERRORS: Readonly<Record<string, string>> = {
@@ -131,7 +131,8 @@ function buildChain(
   intermediates: readonly X509Certificate[],
   authorities: readonly X509Certificate[],
 ): X509Certificate[] {
-  // Prefer the issuers that a client with only the roots would find: roots, then served intermediates, then other CAs.
+  // Prefer the issuers that a client with only the roots would find: first roots, then the intermediates in the
+  // certificate file, then other CAs.
   const issuers = [authorities.filter(isRoot), intermediates, authorities].flatMap((group) =>
     group.toSorted((a, b) => expiryOf(b) - expiryOf(a)),
   );
@@ -143,6 +144,7 @@ function buildChain(
   return chain;
 }
 
+/** Returns '' if the whole chain is valid now, and otherwise a description to follow the words "the certificate". */
 function checkValidityPeriod(chain: readonly X509Certificate[]): string {
   for (const [i, certificate] of chain.entries()) {
     const prefix = i === 0 ? '' : 'was issued by a CA certificate that ';

@@ -1,11 +1,11 @@
 // Extracts node and client identities from certificates.
 //
-// SAFETY: the peer port authenticates nodes by their certificates.
+// SAFETY: on the port for node-to-node traffic, nodes are authenticated by their certificates.
 // Claim:   only the holder of the private key of a certificate for node N can act as node N, or join as node N.
-// Why:     the node id is in the certificate, so there is no trust on first use. Each hello message is checked against
-//          it before the multi-Raft layer sees the message (ts/transport/peer-tls.ts), and a joining node gets that id
-//          or is rejected (ts/kv/auth/join.ts, ts/multiraft/membership/changes.ts). Ids are never reused, so the
-//          certificate of a removed node matches no member.
+// Why:     the node id is in the certificate, so there is no trust on first use. The id in each handshake message is
+//          checked against it before the multi-Raft layer sees the message (ts/transport/peer-tls.ts), and a joining
+//          node gets that id or is rejected (ts/kv/auth/join.ts, ts/multiraft/membership/changes.ts). Ids are never
+//          reused, so the certificate of a removed node matches no member.
 // Assumes: the CA issues node names only to nodes of this cluster, and TLS is not optional.
 // Tested:  test/tls/peers.test.ts
 import type { Socket } from 'node:net';

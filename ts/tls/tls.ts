@@ -1,8 +1,8 @@
 // Loads certificates, and makes and accepts TLS connections with a verified remote identity.
 //
-// This directory does not decide cluster membership (ts/multiraft) or client permissions (ts/kv/auth/access-control.ts), and does
-// not issue certificates (ts/cli/certificate-authority.ts). It imports only from ts/base. Other modules get a `TlsContext` from
-// load.ts, so that node:tls is loaded only if TLS is in use.
+// This directory does not decide cluster membership (ts/multiraft) or client permissions
+// (ts/kv/auth/access-control.ts), and does not issue certificates (ts/cli/certificate-authority.ts). It imports only
+// from ts/base. Other modules get a `TlsContext` from load.ts, so that node:tls is loaded only if TLS is in use.
 //
 // Start here, then read acceptor.ts for incoming connections and identity.ts for certificate identities.
 import { isIP, type TcpSocketConnectOpts } from 'node:net';
@@ -43,6 +43,7 @@ export class TlsContext {
   credentials: TlsCredentials;
   /** The number of open plaintext connections, over all acceptors. */
   plainConnections = 0;
+  /** The node id that a reloaded certificate must keep. Undefined if there are no peers to verify it. */
   readonly #expectedNodeId: number | undefined;
   readonly #watchers = new Set<ReloadListener>();
   #timer: Timer | undefined;
@@ -54,6 +55,7 @@ export class TlsContext {
     this.options = options;
     this.clock = clock;
     this.logger = logger;
+    // Zero requires a node certificate with any id. Reloaded certificates must then keep that id.
     this.credentials = parseCredentials(options, pems, hasPeers ? 0 : undefined);
     this.#expectedNodeId = hasPeers ? this.credentials.nodeId : undefined;
   }
@@ -135,7 +137,7 @@ export class TlsContext {
     if (!isDeepStrictEqual(current, previous)) return;
     const problem = typeof current === 'string' ? current : await this.#reload(current);
     if (problem !== '' && problem !== this.#reloadError)
-      this.logger.warn('cannot load the changed TLS files; continuing with the previous ones', { why: problem });
+      this.logger.warn('cannot load the changed TLS files; continuing with the previous ones', { reason: problem });
     this.#reloadError = problem;
   }
 

@@ -1,5 +1,8 @@
 import { EraftError } from '../base/errors.js';
 
+/** A node's id within its cluster, from 1 to 2^32 - 1. */
+export type NodeId = number;
+
 export interface HostPort {
   readonly host: string;
   readonly port: number;

@@ -9,8 +9,8 @@ export interface Protection {
 }
 
 /**
- * Checks that `address` is safe to listen on. The peer port needs only TLS, because nodes authenticate with
- * certificates.
+ * Checks that `address` is safe to listen on. A port for clients needs TLS and access control. A port for nodes needs
+ * only TLS, because nodes authenticate with certificates.
  * @throws EraftError `ERAFT_CONFIG` if the address is exposed and unprotected.
  */
 export function validateExposure(

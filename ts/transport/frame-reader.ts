@@ -6,14 +6,15 @@ const INITIAL_BYTES = 256 * 1024;
 export type FrameSink = (kind: number, head: Uint8Array, tail: Uint8Array) => void;
 
 /**
- * Splits a byte stream into frames, and verifies the sequence number and checksum of each. Bytes are received into, and
- * parsed from, a single buffer.
+ * Splits the byte stream from another node into frames, and verifies the sequence number and checksum of each. A frame
+ * is a fixed-size prefix, a head (the encoded message) and a tail (bulk data such as log entries); see
+ * ts/proto/peer-frames.ts. Bytes are received into, and parsed from, a single buffer.
  *
  * At most one incomplete frame is buffered. The buffer grows for it only after its prefix was validated against
  * `frameBytesMax`.
  */
 export class FrameReader {
-  /** Raised once the handshake has identified the peer. */
+  /** The maximum size of a frame. The connection raises it once the handshake has identified the peer. */
   frameBytesMax: number;
   readonly #initialBytes: number;
   #buffer: Uint8Array;

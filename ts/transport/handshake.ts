@@ -1,7 +1,10 @@
+// Decides whether to accept a connection from another node. Each side first sends a hello message that identifies its
+// cluster, its node id and its directory id (`uid`), the random id that its data directory received when it was
+// created. A known node id with a new directory id means that the node has lost its data.
 import type { ErrorCode } from '../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel } from '../base/feature-level.js';
 import type { PeerHello, Uid } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from './address.js';
 import type { Refusal } from './peer-error.js';
 
 /** The local state against which a peer's hello is validated. */
@@ -9,17 +12,17 @@ export interface LocalView {
   readonly bootstrapId: string;
   /** Empty if the cluster id is not known yet. */
   readonly clusterId: string;
-  readonly nodeId: ReplicaId;
+  readonly nodeId: NodeId;
   readonly uid: Uid;
   /** The highest id that any member is known to have had. */
-  readonly highestNodeId: ReplicaId;
+  readonly highestNodeId: NodeId;
   /**
-   * The required feature level: on the leader, that at the end of the log that it replicates; otherwise the committed
-   * one.
+   * The feature level (the version of replicated behavior) that a peer must support. A leader uses the level at the end
+   * of its log, and other nodes use the committed one.
    */
   readonly level: FeatureLevel;
   /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
-  memberUid(id: ReplicaId): Uid | null | undefined;
+  memberUid(id: NodeId): Uid | null | undefined;
 }
 
 /**
@@ -30,9 +33,9 @@ export interface LocalView {
  *
  * Hellos are unauthenticated, so the reason that is sent back never reveals a cluster id or a directory id.
  *
- * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
+ * @param dialledId - The id of the node that this node dialled, or null for an incoming connection.
  */
-export function validateHello(local: LocalView, hello: PeerHello, dialled: ReplicaId | null): Refusal | null {
+export function validateHello(local: LocalView, hello: PeerHello, dialled: NodeId | null): Refusal | null {
   const { node } = hello;
   const clusterMismatch = checkCluster(local, hello);
   if (clusterMismatch !== null) return clusterMismatch;
@@ -59,8 +62,8 @@ export function validateHello(local: LocalView, hello: PeerHello, dialled: Repli
 }
 
 /**
- * Compares the bootstrap ids, and the cluster ids if both sides know one. A node that has applied no entry yet has
- * none.
+ * Compares the bootstrap ids, which are a hash of the cluster's name and initial nodes. Also compares the cluster ids
+ * if both sides have one; a node learns its cluster id from the log.
  */
 function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
   const publicReason = 'this node belongs to a different cluster';
@@ -78,15 +81,16 @@ function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHell
 
 function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusal | null {
   const recordedUid = local.memberUid(node);
-  const code = 'ERAFT_REPLICA_UNKNOWN';
-  // Check this first: a wiped node knows no members, and must not tell them that they were removed.
+  const code = 'ERAFT_IDENTITY_MISMATCH';
+  // `knownUid` is the directory id that the peer has recorded for this node. Check it first: if this node was wiped, it
+  // knows no members, and must not report to them that they were removed.
   if (knownUid !== null && knownUid !== local.uid) {
     const reason = `node ${local.nodeId} has directory id ${local.uid}, but node ${node} expects ${knownUid}: ${DIRECTORY_REPLACED}`;
     const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;
     return refusal(code, reason, publicReason, local.nodeId);
   }
-  // A node that joined while this one was down is missing from the local configuration, but knows this node's directory
-  // id.
+  // A peer that joined while this node was down is missing from the local configuration, but knows this node's
+  // directory id.
   const joinedRecently = node > local.highestNodeId && knownUid === local.uid;
   if (recordedUid === undefined && !joinedRecently) {
     const reason = `node ${node} is not a member of this cluster`;
@@ -106,11 +110,15 @@ function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusa
 
 function checkVersion({ level }: LocalView, hello: PeerHello): Refusal | null {
   const reason = checkBuildNotTooOld(level, hello);
-  return reason === '' ? null : refusal('ERAFT_VERSION', `replica ${hello.node}: ${reason}`);
+  return reason === '' ? null : refusal('ERAFT_VERSION', `node ${hello.node}: ${reason}`);
 }
 
 const DIRECTORY_REPLACED = 'its data directory was wiped or replaced';
 
+/**
+ * Builds a refusal. `reason` is for the local operator, and `publicReason` is sent to the peer. `subjectNode` is the
+ * node whose directory id is wrong, or zero for any other cause.
+ */
 function refusal(code: ErrorCode, reason: string, publicReason = reason, subjectNode = 0): Refusal {
   return { code, subjectNode, reason, publicReason };
 }

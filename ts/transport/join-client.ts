@@ -9,10 +9,11 @@ import { FrameReader } from './frame-reader.js';
 import { TcpConnection } from './tcp-connection.js';
 
 /**
- * Sends one request to a node's peer port, on behalf of a node that is not a member yet.
+ * Sends a request to join a cluster, on behalf of a node that is not a member yet. It goes to an existing node's port
+ * for node-to-node traffic, but is encoded in the client protocol.
  *
- * @param request - A complete client frame.
- * @returns The client frame with the response.
+ * @param request - A complete frame of the client protocol.
+ * @returns The response, as a frame of the client protocol.
  * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
  */
 export function sendJoinRequest(
@@ -23,7 +24,7 @@ export function sendJoinRequest(
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = parseHostPort(address);
-    const socket = tls?.connect(target, 0) ?? connect(target);
+    const socket = tls?.connect(target, 0) ?? connect(target); // Zero accepts the certificate of any node.
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
     };

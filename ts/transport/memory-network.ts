@@ -1,11 +1,14 @@
 // An in-memory `Network` that runs in virtual time, for tests and the simulator. Frames arrive after a seeded random
 // delay, or are lost. They are copied when sent and decoded on arrival, as on a real connection.
+//
+// As over TCP, two nodes are connected once each has accepted the other's hello, the handshake message that identifies
+// a node. A node sends a new hello whenever its contents change.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
 import { copySlice } from '../proto/table-reader.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
 import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './peer-error.js';
@@ -20,7 +23,10 @@ export interface MemoryHubOptions {
   readonly queueBytesMax: number;
 }
 
-/** The delay in milliseconds after which each copy of a frame arrives. A frame with no delays is lost. */
+/**
+ * How one frame is delivered. One copy arrives after each of the `delays`, in milliseconds; with no delays, the frame
+ * is lost.
+ */
 export interface DeliveryPlan {
   readonly delays: readonly number[];
   /** If true, the frame arrives after all earlier ones, as on one connection. Only Raft frames may be reordered. */
@@ -33,6 +39,10 @@ export interface Receiver {
   /** Calls `run` when the process next polls its sockets: immediately, unless the process is paused. */
   poll(run: () => void): void;
 }
+
+/** The offsets of two fields in a frame's prefix (ts/proto/peer-frames.ts). */
+const HEAD_LENGTH_OFFSET = 4;
+const KIND_OFFSET = 12;
 
 const IMMEDIATE_RECEIVER: Receiver = { paused: false, poll: (run) => run() };
 
@@ -50,27 +60,27 @@ export class MemoryHub {
   /** The probability, from 0 to 1, that a Raft frame is lost. */
   lossRate = 0;
   /** If set, overrides `lossRate`, `delayMs` and `jitterMs`. */
-  faultModel: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => DeliveryPlan) | null = null;
+  faultModel: ((from: NodeId, to: NodeId, frame: Uint8Array) => DeliveryPlan) | null = null;
   /** Called with every frame that is sent, before faults are applied. */
-  onSend: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
+  onSend: ((from: NodeId, to: NodeId, frame: Uint8Array) => void) | null = null;
   /** Called with every frame that arrives. */
-  onDelivery: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
+  onDelivery: ((from: NodeId, to: NodeId, frame: Uint8Array) => void) | null = null;
   /** Called when a node rejects a frame as invalid, which closes the connection. */
-  onInvalidFrame: ((from: ReplicaId, to: ReplicaId, error: unknown) => void) | null = null;
+  onInvalidFrame: ((from: NodeId, to: NodeId, error: unknown) => void) | null = null;
   /** Returns a function that corrupts a frame's wire bytes, or null to deliver the frame intact. */
-  corrupt: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => ((wire: Uint8Array) => void) | null) | null = null;
+  corrupt: ((from: NodeId, to: NodeId, frame: Uint8Array) => ((wire: Uint8Array) => void) | null) | null = null;
   /** Called when a node did not reject a corrupted frame. */
-  onCorruptionUndetected: ((from: ReplicaId, to: ReplicaId) => void) | null = null;
+  onCorruptionUndetected: ((from: NodeId, to: NodeId) => void) | null = null;
   readonly options: MemoryHubOptions;
-  readonly #endpoints = new Map<ReplicaId, MemoryNetwork>();
-  readonly #links = new Map<ReplicaId, Map<ReplicaId, DirectedLink>>();
+  readonly #endpoints = new Map<NodeId, MemoryNetwork>();
+  readonly #links = new Map<NodeId, Map<NodeId, DirectedLink>>();
 
   constructor(options: MemoryHubOptions) {
     this.options = options;
   }
 
   /** Creates the network of node `id`. It joins the hub when it is started. */
-  endpoint(id: ReplicaId, receiver: Receiver = IMMEDIATE_RECEIVER): MemoryNetwork {
+  endpoint(id: NodeId, receiver: Receiver = IMMEDIATE_RECEIVER): MemoryNetwork {
     return new MemoryNetwork(this, id, receiver);
   }
 
@@ -78,24 +88,24 @@ export class MemoryHub {
    * Drops all frames from `from` to `to`. Existing connections stay open, as with TCP, but no new ones are made. A
    * dropped hello is sent again when the partition heals, because nodes do not repeat their hellos.
    */
-  partitionOneWay(from: ReplicaId, to: ReplicaId): void {
+  partitionOneWay(from: NodeId, to: NodeId): void {
     this.#link(from, to).isPartitioned = true;
   }
 
   /** Undoes `partitionOneWay`. */
-  healOneWay(from: ReplicaId, to: ReplicaId): void {
+  healOneWay(from: NodeId, to: NodeId): void {
     this.#healLink(from, to);
     const a = this.#endpoints.get(from);
     const b = this.#endpoints.get(to);
     if (a !== undefined && b !== undefined) this.#connect(a, b);
   }
 
-  isPartitioned(from: ReplicaId, to: ReplicaId): boolean {
+  isPartitioned(from: NodeId, to: NodeId): boolean {
     return this.#link(from, to).isPartitioned;
   }
 
   /** Replaces all current partitions with one that separates the given sets of nodes, in both directions. */
-  partition(...groups: readonly (readonly ReplicaId[])[]): void {
+  partition(...groups: readonly (readonly NodeId[])[]): void {
     this.#healAll();
     for (const group of groups) {
       for (const other of groups) {
@@ -121,17 +131,17 @@ export class MemoryHub {
     for (const other of this.#endpoints.values()) other.markDisconnected(endpoint.id);
   }
 
-  bytesInFlight(from: ReplicaId, to: ReplicaId): number {
+  bytesInFlight(from: NodeId, to: NodeId): number {
     return this.#link(from, to).bytesInFlight;
   }
 
-  disconnect(a: ReplicaId, b: ReplicaId): void {
+  disconnect(a: NodeId, b: NodeId): void {
     this.#endpoints.get(a)?.markDisconnected(b);
     this.#endpoints.get(b)?.markDisconnected(a);
   }
 
   /** Schedules the delivery of a frame. Returns false if it was dropped because too many bytes are in flight. */
-  transmit(from: MemoryNetwork, to: ReplicaId, frame: Uint8Array): boolean {
+  transmit(from: MemoryNetwork, to: NodeId, frame: Uint8Array): boolean {
     const { clock, queueBytesMax } = this.options;
     const link = this.#link(from.id, to);
     if (link.bytesInFlight + frame.length > queueBytesMax && !isHello(frame)) return false;
@@ -178,7 +188,7 @@ export class MemoryHub {
     return { delays: lost ? [] : [delay], inOrder: true };
   }
 
-  #link(from: ReplicaId, to: ReplicaId): DirectedLink {
+  #link(from: NodeId, to: NodeId): DirectedLink {
     let links = this.#links.get(from);
     if (links === undefined) {
       links = new Map();
@@ -196,7 +206,7 @@ export class MemoryHub {
     for (const [from, links] of this.#links) for (const to of links.keys()) this.#healLink(from, to);
   }
 
-  #healLink(from: ReplicaId, to: ReplicaId): void {
+  #healLink(from: NodeId, to: NodeId): void {
     const link = this.#link(from, to);
     const droppedHello = link.isPartitioned && link.droppedHello;
     link.isPartitioned = false;
@@ -223,7 +233,7 @@ export class MemoryHub {
     // Receiving a hello can change a node's own hello. Exchange them again before any other frame, as happens over TCP.
     deliverHello(b, a);
     deliverHello(a, b);
-    if (a.handler === null || b.handler === null) return; // a hello has made one of the nodes fail
+    if (a.handler === null || b.handler === null) return; // processing a hello has shut one of the nodes down
     a.markConnected(b.id);
     b.markConnected(a.id);
   }
@@ -240,26 +250,26 @@ function refuse(refuser: MemoryNetwork, refused: MemoryNetwork, refusal: Refusal
 
 /** Only Raft frames may be lost, duplicated or reordered. Other frames rely on the guarantees of a TCP connection. */
 export function isRaftFrame(frame: Uint8Array): boolean {
-  return frame[12] === PEER_FRAME.raft;
+  return frame[KIND_OFFSET] === PEER_FRAME.raft;
 }
 
 function isHello(frame: Uint8Array): boolean {
-  return frame[12] === PEER_FRAME.hello;
+  return frame[KIND_OFFSET] === PEER_FRAME.hello;
 }
 
 /** One node's endpoint of a `MemoryHub`. */
 export class MemoryNetwork implements Network {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly receiver: Receiver;
   handler: NetworkHandler | null = null;
   readonly #hub: MemoryHub;
-  readonly #connected = new Set<ReplicaId>();
-  /** Peers whose frames are swallowed, because a corrupted length makes them look like the rest of an earlier frame. */
-  readonly #desynchronized = new Set<ReplicaId>();
-  readonly #peerErrors = new Map<ReplicaId, string>();
+  readonly #connected = new Set<NodeId>();
+  /** Peers whose frames are discarded, because a corrupted length makes them look like the rest of an earlier frame. */
+  readonly #desynchronized = new Set<NodeId>();
+  readonly #peerErrors = new Map<NodeId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
 
-  constructor(hub: MemoryHub, id: ReplicaId, receiver: Receiver) {
+  constructor(hub: MemoryHub, id: NodeId, receiver: Receiver) {
     this.#hub = hub;
     this.id = id;
     this.receiver = receiver;
@@ -270,7 +280,7 @@ export class MemoryNetwork implements Network {
     this.#hub.join(this);
   }
 
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
+  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const frame = Buffer.concat([sealed, ...tail]);
     const queued = this.#connected.has(to) && this.#hub.transmit(this, to, frame);
     if (!queued) this.#counts.dropped++;
@@ -294,18 +304,18 @@ export class MemoryNetwork implements Network {
     for (const id of this.#connected) this.sendHello(id);
   }
 
-  disconnect(id: ReplicaId): void {
+  disconnect(id: NodeId): void {
     this.#hub.disconnect(this.id, id);
     this.#hub.options.clock.after(this.#hub.options.delayMs, () => {
       if (this.handler !== null) this.#hub.join(this);
     });
   }
 
-  connected(id: ReplicaId): boolean {
+  connected(id: NodeId): boolean {
     return this.#connected.has(id);
   }
 
-  queuedBytes(id: ReplicaId): number {
+  queuedBytes(id: NodeId): number {
     return this.#hub.bytesInFlight(this.id, id);
   }
 
@@ -321,39 +331,39 @@ export class MemoryNetwork implements Network {
 
   // ---- Called by the hub
 
-  markConnected(id: ReplicaId): void {
+  markConnected(id: NodeId): void {
     this.#connected.add(id);
     if (this.#peerErrors.delete(id)) this.handler?.onPeerError(id, null);
     this.handler?.onConnected(id, true);
   }
 
-  markDisconnected(id: ReplicaId): void {
+  markDisconnected(id: NodeId): void {
     this.#desynchronized.delete(id);
     if (this.#connected.delete(id)) this.receiver.poll(() => this.handler?.onConnected(id, false));
   }
 
-  sendHello(to: ReplicaId): void {
+  sendHello(to: NodeId): void {
     if (this.handler !== null && this.#connected.has(to))
       this.#hub.transmit(this, to, encodePeerHello(this.handler.hello(to)));
   }
 
-  reportPeerError(id: ReplicaId, peerError: PeerError): void {
+  reportPeerError(id: NodeId, peerError: PeerError): void {
     if (this.#peerErrors.get(id) === peerError.reason) return;
     this.#peerErrors.set(id, peerError.reason);
     this.handler?.onPeerError(id, peerError);
   }
 
-  receive(from: ReplicaId, frame: Uint8Array): void {
+  receive(from: NodeId, frame: Uint8Array): void {
     const view = new DataView(frame.buffer, frame.byteOffset);
-    const headEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
-    this.#dispatch(from, frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.subarray(headEnd));
+    const headEnd = PEER_PREFIX_BYTES + view.getUint32(HEAD_LENGTH_OFFSET, true);
+    this.#dispatch(from, frame[KIND_OFFSET] ?? 0, frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.subarray(headEnd));
   }
 
   /**
    * Corrupts a frame with `mutate`, and parses it as a real connection would.
    * @throws EraftError if the corruption is detected.
    */
-  receiveCorrupted(from: ReplicaId, frame: Uint8Array, mutate: (wire: Uint8Array) => void): void {
+  receiveCorrupted(from: NodeId, frame: Uint8Array, mutate: (wire: Uint8Array) => void): void {
     const wire = copySlice(frame, 0, frame.length);
     stampPeerFrameSequence(wire, 0);
     mutate(wire);
@@ -362,7 +372,7 @@ export class MemoryNetwork implements Network {
     if (reader.partialBytes > 0) this.#desynchronized.add(from);
   }
 
-  #dispatch(from: ReplicaId, kind: number, head: Uint8Array, tail: Uint8Array): void {
+  #dispatch(from: NodeId, kind: number, head: Uint8Array, tail: Uint8Array): void {
     if (this.#desynchronized.has(from)) return;
     this.#counts.receivedFrames++;
     this.#counts.receivedBytes += PEER_PREFIX_BYTES + head.length + tail.length;

@@ -1,14 +1,17 @@
 // The transport connects nodes. It carries frames and identifies peers, and it drops frames instead of queueing without
 // bound. It does not interpret frames, decide membership or retransmit; the multi-Raft layer and Raft do that.
 //
-// Input: `send` queues a frame for a node, and `flush` writes the queued frames once per turn.
+// A frame has a fixed-size prefix, a head (the encoded message) and a tail (bulk data such as log entries). A hello is
+// the handshake message that identifies a node; it is sent again whenever its contents change.
+//
+// Input: `send` queues a frame for a node, and `flush` writes the queued frames once per event-loop turn.
 // Output: frames, accepted hellos and connection changes, through `NetworkHandler`.
-// May import: ts/base, ts/tls, ts/proto, types of ts/raft.
+// May import: ts/base, ts/tls, ts/proto.
 //
 // Start reading at the `Network` interface. ts/transport/tcp-network.ts implements it over TCP, and
 // ts/transport/memory-network.ts in virtual time.
 import type { PeerHello } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from './address.js';
 import type { PeerError, Refusal } from './peer-error.js';
 
 /** A pending request on the peer port from a node that is not a member yet. */
@@ -17,43 +20,45 @@ export interface JoinRequest {
   readonly node?: number;
   /** True while the sender is still connected. */
   readonly isOpen: boolean;
-  /** Sends one client frame as the response. May be called only once. */
+  /** Sends the response, as one frame of the client protocol. May be called only once. */
   respond(frame: Uint8Array): void;
 }
 
 /** The callbacks through which a network reaches its node. Only `onFrame` may throw. */
 export interface NetworkHandler {
   /** Returns this node's current hello for peer `to`. */
-  hello(to: ReplicaId): PeerHello;
+  hello(to: NodeId): PeerHello;
   /**
    * Returns null to accept a peer, or the reason to refuse it.
-   * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
+   * @param dialledId - The id of the node that this node dialled, or null for an incoming connection.
    */
-  validateHello(hello: PeerHello, dialled: ReplicaId | null): Refusal | null;
+  validateHello(hello: PeerHello, dialled: NodeId | null): Refusal | null;
   /** Called with each accepted hello, during the handshake or later. */
   onHello(hello: PeerHello): void;
   /**
-   * Called with true when both directions are connected to the same process, and with false when that ends. Frames sent
-   * before a disconnection may be lost. A disconnection is always reported before a new connection or a restarted peer.
+   * Called with true when the connections in both directions lead to the same process of the peer, and with false when
+   * that ends. Frames sent before a disconnection may be lost. A disconnection is always reported before a new
+   * connection or a restarted peer.
    */
-  onConnected(id: ReplicaId, connected: boolean): void;
+  onConnected(id: NodeId, connected: boolean): void;
   /** Called once per change of a peer's error. Null means that the error has cleared. */
-  onPeerError(id: ReplicaId, error: PeerError | null): void;
+  onPeerError(id: NodeId, error: PeerError | null): void;
   /** Called once per change, with the reason why the peer port is not listening, or with an empty string once it is. */
   onListenStatus(problem: string): void;
-  /** Called with a client frame from a node that is not a member yet. `frame` is valid only during the call. */
+  /** Called with a join request, encoded in the client protocol. `frame` is valid only during the call. */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /**
-   * `head` and `tail` are valid only during the call. Throwing marks the frame as invalid and closes the connection.
+   * Called with each received frame. `head` and `tail` are valid only during the call. Throwing marks the frame as
+   * invalid and closes the connection.
    */
-  onFrame(from: ReplicaId, kind: number, head: Uint8Array, tail: Uint8Array): void;
+  onFrame(from: NodeId, kind: number, head: Uint8Array, tail: Uint8Array): void;
 }
 
 /** The possible `host:port` addresses of each node, the most likely first. The list is empty if none is known. */
-export type PeerAddresses = ReadonlyMap<ReplicaId, readonly string[]>;
+export type PeerAddresses = ReadonlyMap<NodeId, readonly string[]>;
 
 export interface PeerCounters {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly connected: boolean;
   readonly queuedBytes: number;
   readonly sentFrames: number;
@@ -76,12 +81,12 @@ export interface Network {
   /**
    * Queues one frame. The caller must not modify the buffers until `onWritten` is called.
    *
-   * @param sealed - The frame's prefix and head.
+   * @param prefixAndHead - The start of the frame, with its length and checksum filled in.
    * @param tail - The raw bytes that follow the head.
    * @param onWritten - Called once, when `tail` has been written or discarded. Not called if this method returns false.
    * @returns False if the frame was dropped, because there is no connection or the peer's queue is full.
    */
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;
+  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;
   /** Replaces the set of peers, and closes the connections to all other nodes. May be called before `start`. */
   setPeers(peers: PeerAddresses): void;
   /** Writes the frames queued since the last flush, with one system call per peer. */
@@ -89,10 +94,10 @@ export interface Network {
   /** Sends a new hello to all peers. Call it after the hello's contents have changed. */
   announce(): void;
   /** Closes the connections to a peer. The peer may reconnect. */
-  disconnect(id: ReplicaId): void;
-  connected(id: ReplicaId): boolean;
+  disconnect(id: NodeId): void;
+  connected(id: NodeId): boolean;
   /** Returns the number of bytes in the send queue of a peer. */
-  queuedBytes(id: ReplicaId): number;
+  queuedBytes(id: NodeId): number;
   counters(): readonly PeerCounters[];
   close(): Promise<void>;
 }

@@ -1,6 +1,6 @@
 import type { Network, PeerCounters } from './network.js';
 
-/** The network of a standalone store, which has no peers. */
+/** A `Network` that does nothing, for a single-node store that has no peers. */
 export class NoNetwork implements Network {
   async start(): Promise<void> {}
 

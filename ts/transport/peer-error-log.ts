@@ -2,17 +2,17 @@ import type { Clock } from '../base/clock.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from './address.js';
 import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './peer-error.js';
 import type { TcpConnection } from './tcp-connection.js';
 import type { Peer } from './tcp-peer.js';
 
-// How often an unauthenticated connection that claims a peer's id may change that peer's error.
+// The minimum time between two changes to a peer's error by unauthenticated connections that claim its id.
 const UNAUTHENTICATED_UPDATE_INTERVAL_MS = 1_000;
 const ERROR_EXPIRY_MS = 10_000; // a connected peer's error is cleared if it does not recur in this time
 const LOG_INTERVAL_MS = 10_000;
 
-/** The errors that result from dialling an address with no process, or with a different one. */
+/** The errors that result from dialling an address at which no process, or the wrong one, is listening. */
 const WRONG_ADDRESS_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_UNAVAILABLE',
   'ERAFT_CONFIG',
@@ -22,13 +22,16 @@ const WRONG_ADDRESS_ERRORS: ReadonlySet<ErrorCode> = new Set([
 
 export interface PeerErrorLogOptions {
   /** The id of this node. */
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly onPeerError: (peer: ReplicaId, peerError: PeerError | null) => void;
+  readonly onPeerError: (peer: NodeId, peerError: PeerError | null) => void;
 }
 
-/** Reports peer errors to the `NetworkHandler` when they change, and logs invalid connections at a limited rate. */
+/**
+ * Tracks why each peer is not connected, or what is wrong despite a connection. Reports these errors to the
+ * `NetworkHandler` when they change, and logs invalid connections at a limited rate.
+ */
 export class PeerErrorLog {
   readonly #options: PeerErrorLogOptions;
   #lastLoggedAt = Number.NEGATIVE_INFINITY;
@@ -64,7 +67,7 @@ export class PeerErrorLog {
   }
 
   /**
-   * Refuses an incoming connection.
+   * Refuses an incoming connection because of its hello, the handshake message that identifies the sender.
    *
    * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
    *   option, or an impostor. The error is therefore not attributed to a peer that is connected.
@@ -74,10 +77,10 @@ export class PeerErrorLog {
     const { id, clock, logger } = this.#options;
     if (peer !== undefined && !peer.connected && hello.to === id) {
       peer.refused++;
-      if (peer.error?.source !== 'us' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS)
+      if (peer.error?.source !== 'local' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS)
         this.report(peer, refusedLocally(refusal, false));
     } else if (this.#mayLog()) {
-      const logFields = { replica: hello.node, from: connection.remoteAddress, why: refusal.reason };
+      const logFields = { node: hello.node, from: connection.remoteAddress, reason: refusal.reason };
       logger.warn('refused a node that does not belong to this cluster', logFields);
     }
   }

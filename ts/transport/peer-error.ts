@@ -8,8 +8,8 @@ import type { TcpConnection } from './tcp-connection.js';
 /** The reason why this node refuses a peer. */
 export interface Refusal extends PeerRefusal {
   /**
-   * The reason that is sent to the other side, which may be an attacker. The inherited reason is for the local
-   * operator.
+   * The reason that is sent to the other side, which may be an attacker. The inherited `reason` is more detailed, and
+   * only for the local operator.
    */
   readonly publicReason: string;
 }
@@ -17,7 +17,7 @@ export interface Refusal extends PeerRefusal {
 /** The reason why a peer is disconnected, or a problem that exists despite a connection. */
 export interface PeerError extends PeerRefusal {
   /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
-  readonly source: 'us' | 'them' | 'network';
+  readonly source: 'local' | 'peer' | 'network';
   /**
    * True if the peer has completed the handshake. An unauthenticated error may be displayed, but must have no other
    * effect.
@@ -26,14 +26,14 @@ export interface PeerError extends PeerRefusal {
 }
 
 export function refusedLocally({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
-  return { source: 'us', code, subjectNode, reason, isAuthenticated };
+  return { source: 'local', code, subjectNode, reason, isAuthenticated };
 }
 
 export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
-  return { source: 'them', code, subjectNode, reason, isAuthenticated };
+  return { source: 'peer', code, subjectNode, reason, isAuthenticated };
 }
 
-/** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
+/** Describes a failed dial. `closeReason` is reported if the socket error has no better explanation. */
 export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
   const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined)
@@ -61,7 +61,8 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. It names both.
+ * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. The message
+ * identifies both processes by address and incarnation (a random id for each start of a node).
  */
 export function duplicateNodeRefusal(
   firstHello: PeerHello,
@@ -76,7 +77,7 @@ export function duplicateNodeRefusal(
   const reason =
     `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
-  return { code: 'ERAFT_REPLICA_TWICE', subjectNode: 0, reason };
+  return { code: 'ERAFT_DUPLICATE_NODE', subjectNode: 0, reason };
 }
 
 function describeProcess({ clientAddress, incarnation }: PeerHello, { socket }: TcpConnection): string {

@@ -28,20 +28,22 @@ export interface PeerListenerOptions {
 
 const UNAUTHENTICATED_MAX = 64; // connections that have not completed the handshake
 const JOIN_REQUESTS_MAX = 16;
-const SILENT_TICKS_MAX = 6; // in watchdog ticks
+const SILENT_TICKS_MAX = 6; // the handshake timeout, in calls to `watchdogTick`
 const LISTEN_RETRY_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 500; // how long `close` waits for slow peers to read the last bytes
 
 /**
- * Listen errors that may pass: the name does not resolve yet, the address is not assigned yet, or file descriptors ran
- * out.
+ * Listen errors that may be temporary: the name does not resolve yet, the address is not assigned yet, or file
+ * descriptors ran out.
  */
 const TRANSIENT_ERRORS: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL', 'EMFILE', 'ENFILE']);
 
 /**
- * Accepts connections on the peer port. Anyone can connect, so the number of unauthenticated connections is limited. At
- * the limit, the oldest one from the address with the most connections is closed. A real peer sends its hello at once,
- * so it is unlikely to be evicted.
+ * Accepts connections on the port for node-to-node traffic. A connection is unauthenticated until it has sent a valid
+ * hello, the handshake message that identifies a node.
+ *
+ * Anyone can connect, so the number of unauthenticated connections is limited. At the limit, the oldest one from the
+ * address with the most connections is closed. A real peer sends its hello at once, so it is unlikely to be evicted.
  */
 export class PeerListener {
   readonly #options: PeerListenerOptions;
@@ -49,7 +51,7 @@ export class PeerListener {
   readonly #server: Server;
   readonly #unauthenticated = new Set<TcpConnection>();
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
-  readonly #sockets = new Set<Socket>(); // the server closes only after all of these have
+  readonly #sockets = new Set<Socket>(); // all open sockets; the server closes only after they have closed
   #tlsGate: TlsAcceptor | undefined;
   #problem = '';
   #closed = false;
@@ -96,7 +98,10 @@ export class PeerListener {
     this.#joinRequests.delete(connection);
   }
 
-  /** Passes a join request to the handler, and exempts its connection from the handshake timeout. */
+  /**
+   * Passes a new node's request to join the cluster to the handler, and exempts its connection from the handshake
+   * timeout.
+   */
   handleJoinRequest(
     connection: TcpConnection,
     request: Uint8Array,
@@ -120,7 +125,7 @@ export class PeerListener {
     });
   }
 
-  /** Closes unauthenticated connections that have been silent for too long. */
+  /** Called periodically by `TcpNetwork`. Closes unauthenticated connections that have been silent for too long. */
   watchdogTick(): void {
     for (const connection of [...this.#unauthenticated])
       if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');

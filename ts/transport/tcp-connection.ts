@@ -9,7 +9,7 @@ import {
   type PeerHello,
   type PeerRefusal,
 } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
+import type { NodeId } from './address.js';
 import type { FrameReader } from './frame-reader.js';
 
 /**
@@ -20,7 +20,9 @@ export interface ConnectionEvents {
   onHello(connection: TcpConnection, peerHello: PeerHello): void;
   onRefusal(connection: TcpConnection, peerRefusal: PeerRefusal): void;
   onFrame(connection: TcpConnection, kind: number, head: Uint8Array, tail: Uint8Array): void;
-  /** Called with the client frame of a join request or of its response. */
+  /**
+   * Called with a new node's request to join the cluster, or with the response. Both are frames of the client protocol.
+   */
   onJoinFrame(connection: TcpConnection, kind: number, clientFrame: Uint8Array): void;
   onInvalidFrame(connection: TcpConnection, error: unknown): void;
   onClosed(connection: TcpConnection, reason: string): void;
@@ -34,11 +36,16 @@ const STALLED_TICKS_MAX = 20;
 const FRAME_TICKS_MAX = 20;
 const BYTES_PER_TICK_MIN = 16 * KiB;
 
-/** One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake. */
+/**
+ * One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake: a hello,
+ * which identifies the sender, or a refusal. Timeouts are counted in ticks of `TcpNetwork`'s watchdog timer.
+ */
 export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
-  peer: ReplicaId;
-  /** The peer's incarnation id. Empty until the handshake completes. */
+  peer: NodeId;
+  /**
+   * The random id of the peer's current process, which changes when it restarts. Empty until the handshake completes.
+   */
   incarnation = '';
   /** True if either side has sent a refusal. */
   refused = false;
@@ -62,7 +69,7 @@ export class TcpConnection {
   #closed = false;
   #closeReason = '';
 
-  constructor(socket: Socket, reader: FrameReader, peer: ReplicaId, events: ConnectionEvents) {
+  constructor(socket: Socket, reader: FrameReader, peer: NodeId, events: ConnectionEvents) {
     this.socket = socket;
     this.#reader = reader;
     this.peer = peer;
@@ -91,7 +98,7 @@ export class TcpConnection {
   }
 
   /** Completes the handshake: records the peer's identity, and sets the maximum size of its frames. */
-  establish(peer: ReplicaId, incarnation: string, frameBytesMax: number): void {
+  establish(peer: NodeId, incarnation: string, frameBytesMax: number): void {
     this.peer = peer;
     this.incarnation = incarnation;
     this.#reader.frameBytesMax = frameBytesMax;
@@ -116,13 +123,13 @@ export class TcpConnection {
    */
   checkSendQueue(): void {
     const queued = this.queuedBytes;
-    // Measure drained bytes, not the queue length: with TLS, each write stays queued for a turn.
+    // Measure drained bytes, not the queue length: with TLS, each write stays queued for an event-loop turn.
     const drained = this.sentBytes - queued;
     this.#stalledTicks = queued > 0 && drained === this.#drainedBytes ? this.#stalledTicks + 1 : 0;
     this.#drainedBytes = drained;
     if (this.#stalledTicks > STALLED_TICKS_MAX) this.close('the peer has stopped reading');
     else if (queued === 0 && ++this.ticksSinceSend > 1) {
-      this.send(encodeRaftFrame([]), []);
+      this.send(encodeRaftFrame([]), []); // A frame without messages serves as the keep-alive.
       this.flush();
     }
   }
@@ -142,7 +149,7 @@ export class TcpConnection {
     this.#read(() => this.#reader.push(chunk, this.#sink), chunk.length);
   }
 
-  /** Queues a frame. `flush` writes all queued frames at once. */
+  /** Queues a frame, given as its start and its bulk data (`tail`). `flush` writes all queued frames at once. */
   send(sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
     if (this.#closed) return;
     if (!this.#corked) {

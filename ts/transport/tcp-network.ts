@@ -1,20 +1,20 @@
-// The `Network` over TCP. Each pair of nodes has two connections, one per direction: the receiver dials, and the sender
-// accepts. Only a dialling socket lets node:net read into a caller-supplied buffer, so this way receiving allocates
-// nothing, whichever node leads.
+// The `Network` over TCP. Each pair of nodes has two connections, one per direction. A node receives on the connection
+// that it dialled (`inbound`), and sends on the one that it accepted (`outbound`). The reason is that node:net can read
+// into a caller-supplied buffer only on a dialled socket, so this way receiving allocates nothing.
 //
-// Invalid input can close its connection, but never fails the node.
+// Each side starts with a hello message. It carries the node id and the incarnation, a random id that changes whenever
+// the node restarts. Invalid input can close its connection, but never fails the node.
 //
 // This file dials, runs the handshake and detects dead connections. `PeerListener` accepts connections, `TcpConnection`
-// is one connection, `Peer` holds the two of a pair, and `PeerErrorLog` reports errors.
+// is one connection, `Peer` holds both connections to one node, and `PeerErrorLog` reports errors.
 import { connect } from 'node:net';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
 import { PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX, type PeerHello } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
 import type { TlsContext } from '../tls/tls.js';
-import { tryParseHostPort } from './address.js';
+import { type NodeId, tryParseHostPort } from './address.js';
 import { Backoff } from './backoff.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
@@ -26,11 +26,11 @@ import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
 import { type DuplicateConnection, Peer } from './tcp-peer.js';
 
 export interface TcpNetworkOptions {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   /** The `host:port` to listen on. */
   readonly listen: string;
   /** The `host:port` of each peer. Used until `setPeers` is called. */
-  readonly peers: ReadonlyMap<ReplicaId, string>;
+  readonly peers: ReadonlyMap<NodeId, string>;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -39,22 +39,22 @@ export interface TcpNetworkOptions {
   /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
-  /** The interval of the watchdog, which also sends keep-alives on idle connections. */
+  /** The interval of the watchdog timer, which closes dead connections and sends keep-alives on idle ones. */
   readonly pingMs?: number;
 }
 
 const PING_MS = 500;
-// The next two constants count watchdog ticks, which are `PING_MS` apart.
-// A dialled connection that receives nothing for this long is redialled. Also limits connecting and the handshake.
+// A dialled connection that receives nothing for this many watchdog ticks is redialled. This also limits the time for
+// connecting and for the handshake.
 const SILENT_TICKS_MAX = 6;
-const STABLE_TICKS = 10; // after being connected for this long, a peer's backoff is reset
+const STABLE_TICKS = 10; // after being connected for this many watchdog ticks, a peer's backoff is reset
 const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
 
 const PEER_RESTARTED = 'a new process of the peer has connected';
 
 export class TcpNetwork implements Network {
   readonly #options: TcpNetworkOptions;
-  readonly #peers = new Map<ReplicaId, Peer>();
+  readonly #peers = new Map<NodeId, Peer>();
   readonly #unflushed = new Set<TcpConnection>();
   readonly #listener: PeerListener;
   readonly #errorLog: PeerErrorLog;
@@ -99,7 +99,7 @@ export class TcpNetwork implements Network {
   /**
    * Adds a peer, or updates its addresses. Invalid addresses are ignored, and if none is valid, the old ones are kept.
    */
-  setAddress(id: ReplicaId, ...addresses: readonly string[]): Peer {
+  setAddress(id: NodeId, ...addresses: readonly string[]): Peer {
     const peer = this.#peers.get(id) ?? new Peer(id, new Backoff(this.#options.random));
     this.#peers.set(id, peer);
     const hadNoAddress = peer.address === null;
@@ -117,7 +117,7 @@ export class TcpNetwork implements Network {
     if (peer.connected) this.#handler?.onConnected(peer.id, false);
   }
 
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
+  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
     const connection = peer?.outbound;
     if (
@@ -145,17 +145,17 @@ export class TcpNetwork implements Network {
     for (const peer of this.#peers.values()) peer.outbound?.sendHello(handler.hello(peer.id));
   }
 
-  disconnect(id: ReplicaId): void {
+  disconnect(id: NodeId): void {
     const peer = this.#peers.get(id);
     peer?.outbound?.close('disconnected');
     peer?.inbound?.close('disconnected');
   }
 
-  connected(id: ReplicaId): boolean {
+  connected(id: NodeId): boolean {
     return this.#peers.get(id)?.connected ?? false;
   }
 
-  queuedBytes(id: ReplicaId): number {
+  queuedBytes(id: NodeId): number {
     return this.#peers.get(id)?.outbound?.queuedBytes ?? 0;
   }
 
@@ -179,6 +179,7 @@ export class TcpNetwork implements Network {
 
   // ---- Dialled connections, on which this node receives
 
+  /** Opens the connection on which this node receives from `peer`. A null `tls` dials in plaintext. */
   #dial(peer: Peer, tls = this.#options.tls ?? null): void {
     const handler = this.#handler;
     const { address } = peer;
@@ -252,7 +253,7 @@ export class TcpNetwork implements Network {
       this.#updateConnected(peer);
       if (this.#closed || peer.inbound !== undefined) return; // a dial-back has already replaced the connection
       if (this.#options.tls?.isOptional === true && closedDuringTlsHandshake(connection)) {
-        this.#dial(peer, null);
+        this.#dial(peer, null); // The peer may not have TLS enabled yet, so retry in plaintext.
         return;
       }
       if (!connection.isEstablished) {
@@ -338,6 +339,7 @@ export class TcpNetwork implements Network {
    */
   #checkDuplicate(handler: NetworkHandler, peer: Peer, duplicate: DuplicateConnection): void {
     const { inbound, outbound, hello } = peer;
+    // Wait two ticks, so that the first process has had time to send a keep-alive.
     if (++duplicate.ticks < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes) return;
     peer.duplicate = undefined;
     if (!duplicate.connection.isOpen || outbound === undefined || hello === undefined) return;

@@ -1,8 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Timer } from '../base/clock.js';
 import type { PeerHello } from '../proto/peer-hello.js';
-import type { ReplicaId } from '../raft/messages.js';
-import { type HostPort, tryParseHostPort } from './address.js';
+import { type HostPort, type NodeId, tryParseHostPort } from './address.js';
 import type { Backoff } from './backoff.js';
 import type { PeerCounters } from './network.js';
 import type { PeerError } from './peer-error.js';
@@ -20,9 +19,12 @@ export interface DuplicateConnection {
   ticks: number;
 }
 
-/** The connection state of one peer: the receiving connection, the sending connection, and their counters. */
+/**
+ * The connection state of one other node, for `TcpNetwork`: the receiving connection, the sending connection, and their
+ * counters.
+ */
 export class Peer {
-  readonly id: ReplicaId;
+  readonly id: NodeId;
   readonly backoff: Backoff;
   /** The peer's possible addresses, the most likely first. */
   #addresses: readonly HostPort[] = [];
@@ -32,7 +34,7 @@ export class Peer {
   inbound: TcpConnection | undefined;
   /** The connection that the peer dialled, and on which this node sends. Its handshake is always complete. */
   outbound: TcpConnection | undefined;
-  /** The hello that the peer sent when it dialled. */
+  /** The handshake message that the peer sent when it dialled. */
   hello: PeerHello | undefined;
   duplicate: DuplicateConnection | undefined;
   connected = false;
@@ -49,7 +51,7 @@ export class Peer {
   refused = 0;
   readonly #closedTotals = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0 };
 
-  constructor(id: ReplicaId, backoff: Backoff) {
+  constructor(id: NodeId, backoff: Backoff) {
     this.id = id;
     this.backoff = backoff;
   }
@@ -64,7 +66,8 @@ export class Peer {
   }
 
   /**
-   * True if `address` is not the most likely one. Finding no process there, or a different one, is then not reported.
+   * True if `address` is not the most likely one. An error from dialling such an address is expected, and is not
+   * reported.
    */
   get isFallbackAddress(): boolean {
     return this.#failedDials % this.#allAddresses.length > 0;
@@ -85,7 +88,10 @@ export class Peer {
     this.#failedDials += 1;
   }
 
-  /** True if both connections are established, and lead to the same process. */
+  /**
+   * True if both connections are established, and lead to the same process: their incarnation ids, which change at each
+   * restart, are equal.
+   */
   get isFullyConnected(): boolean {
     return this.inbound?.isEstablished === true && this.inbound.incarnation === this.outbound?.incarnation;
   }

@@ -6,14 +6,14 @@ use napi_derive::napi;
 
 /// Yields the CPU to another runnable thread, if there is one.
 #[napi(catch_unwind)]
-pub fn give_way() {
+pub fn yield_cpu() {
     thread::yield_now();
 }
 
 /// Returns true if this process can busy-poll without slowing itself down: it has several CPUs, and
 /// no CPU quota below their number.
 #[napi(catch_unwind)]
-pub fn has_processors_to_spare() -> bool {
+pub fn has_spare_cpus() -> bool {
     // Respects the cgroup quota.
     let usable = thread::available_parallelism().map_or(1, usize::from);
     usable > 1 && usable >= affinity_cpu_count()
@@ -32,6 +32,6 @@ fn affinity_cpu_count() -> usize {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn allowed() -> usize {
+fn affinity_cpu_count() -> usize {
     0
 }

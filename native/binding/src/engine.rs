@@ -24,8 +24,8 @@ use crate::tasks::{CloseTask, OpenTask, to_notify};
 /// name as their `code`.
 #[napi]
 pub struct Engine {
-    pub(crate) attachment: Arc<EngineHandle>,
-    owner: bool,
+    pub(crate) handle: Arc<EngineHandle>,
+    is_owner: bool,
 }
 
 impl Engine {
@@ -37,10 +37,7 @@ impl Engine {
                 handle.detach();
             }
         })?;
-        Ok(Engine {
-            attachment: handle,
-            owner: is_owner,
-        })
+        Ok(Engine { handle, is_owner })
     }
 }
 
@@ -97,7 +94,7 @@ impl Engine {
 
     /// Deletes an in-memory disk that no engine uses.
     #[napi(catch_unwind)]
-    pub fn forget_memory(name: String) {
+    pub fn delete_memory_disk(name: String) {
         engine::delete_memory_disk(&name);
     }
 
@@ -106,7 +103,7 @@ impl Engine {
     /// Throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data
     /// directory.
     #[napi(catch_unwind)]
-    pub fn copy_memory(from: String, to: String) -> Result<(), ErrorCode> {
+    pub fn copy_memory_disk(from: String, to: String) -> Result<(), ErrorCode> {
         engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
@@ -114,7 +111,7 @@ impl Engine {
     ///
     /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
-    pub fn memory_notes(name: String) -> Result<Uint8Array, ErrorCode> {
+    pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array, ErrorCode> {
         engine::memory_membership_record(&name)
             .map(Uint8Array::new)
             .map_err(to_js_error)
@@ -123,14 +120,14 @@ impl Engine {
     /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
     /// limit.
     #[napi(catch_unwind)]
-    pub fn limit_memory(name: String, bytes: f64) -> Result<(), ErrorCode> {
+    pub fn set_memory_disk_capacity(name: String, bytes: f64) -> Result<(), ErrorCode> {
         engine::limit_memory_disk(&name, parse_capacity(bytes)?).map_err(to_js_error)
     }
 
     /// Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
     /// disk fail.
     #[napi(catch_unwind)]
-    pub fn fail_memory_store(name: String, writes: u32, flushes: u32) -> Result<(), ErrorCode> {
+    pub fn inject_store_failures(name: String, writes: u32, flushes: u32) -> Result<(), ErrorCode> {
         let store = engine::memory_store(&name).map_err(to_js_error)?;
         store.fail_next_writes(writes);
         store.fail_next_flushes(flushes);
@@ -140,7 +137,7 @@ impl Engine {
     /// Limits the sessions per group for stores that are later opened on an in-memory disk. All
     /// nodes of a cluster must use the same limit.
     #[napi(catch_unwind)]
-    pub fn limit_memory_sessions(name: String, sessions: u32) -> Result<(), ErrorCode> {
+    pub fn set_memory_disk_session_limit(name: String, sessions: u32) -> Result<(), ErrorCode> {
         engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js_error)
     }
 
@@ -149,24 +146,21 @@ impl Engine {
     ///
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
-    pub fn rot_memory(name: String, seed: f64) -> Result<String, ErrorCode> {
+    pub fn corrupt_memory_disk(name: String, seed: f64) -> Result<String, ErrorCode> {
         engine::inject_bit_rot(&name, to_u64("seed", seed)?).map_err(to_js_error)
     }
 
     /// Identifies this engine within the process, for `attach`.
     #[napi(getter)]
     pub fn token(&self) -> u32 {
-        self.attachment.engine().token()
+        self.handle.engine().token()
     }
 
     /// Returns the identity of the data directory.
     #[napi(catch_unwind)]
     pub fn identity(&self) -> Result<EngineIdentity, ErrorCode> {
-        let identity = self.attachment.identity().map_err(to_js_error)?;
-        let candidate_cluster_id = self
-            .attachment
-            .candidate_cluster_id()
-            .map_err(to_js_error)?;
+        let identity = self.handle.identity().map_err(to_js_error)?;
+        let candidate_cluster_id = self.handle.candidate_cluster_id().map_err(to_js_error)?;
         Ok(EngineIdentity::new(identity, candidate_cluster_id))
     }
 
@@ -174,7 +168,7 @@ impl Engine {
     /// directory.
     #[napi(catch_unwind)]
     pub fn groups(&self) -> Vec<EngineGroup> {
-        self.attachment
+        self.handle
             .recovered()
             .iter()
             .map(EngineGroup::from)
@@ -184,35 +178,35 @@ impl Engine {
     /// Durably clears the `uninitialized` flag. Blocks. Called once in a node's life, before its
     /// first vote or acknowledgement.
     #[napi(catch_unwind)]
-    pub fn set_member_known(&self) -> Result<(), ErrorCode> {
-        self.attachment.mark_initialized().map_err(to_js_error)
+    pub fn mark_initialized(&self) -> Result<(), ErrorCode> {
+        self.handle.mark_initialized().map_err(to_js_error)
     }
 
     /// Returns the id of the current incarnation as 16 hexadecimal digits. All zeros if
     /// incarnations are not tracked.
     #[napi(catch_unwind)]
-    pub fn opening(&self) -> Result<String, ErrorCode> {
-        let opening = self.attachment.incarnation().map_err(to_js_error)?;
-        Ok(format!("{opening:016x}"))
+    pub fn incarnation(&self) -> Result<String, ErrorCode> {
+        let incarnation = self.handle.incarnation().map_err(to_js_error)?;
+        Ok(format!("{incarnation:016x}"))
     }
 
     /// Returns true if the id is a past or current incarnation of this data directory.
     #[napi(catch_unwind)]
-    pub fn has_opening(&self, opening: String) -> Result<bool, ErrorCode> {
-        let opening = u64::from_str_radix(&opening, 16).map_err(|_| {
+    pub fn has_incarnation(&self, incarnation: String) -> Result<bool, ErrorCode> {
+        let incarnation = u64::from_str_radix(&incarnation, 16).map_err(|_| {
             bad_request(format!(
-                "invalid incarnation id '{opening}': expected 16 hexadecimal digits"
+                "invalid incarnation id '{incarnation}': expected 16 hexadecimal digits"
             ))
         })?;
-        self.attachment
-            .has_incarnation(opening)
+        self.handle
+            .has_incarnation(incarnation)
             .map_err(to_js_error)
     }
 
     /// Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation.
     #[napi(catch_unwind)]
-    pub fn notes(&self) -> Result<Uint8Array, ErrorCode> {
-        self.attachment
+    pub fn membership_record(&self) -> Result<Uint8Array, ErrorCode> {
+        self.handle
             .membership_record()
             .map(Uint8Array::new)
             .map_err(to_js_error)
@@ -221,9 +215,9 @@ impl Engine {
     /// Stores an opaque record about the other nodes. It is persisted in the background, without a
     /// completion notification.
     #[napi(catch_unwind)]
-    pub fn set_notes(&self, notes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
-        self.attachment
-            .set_membership_record(&notes)
+    pub fn set_membership_record(&self, bytes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
+        self.handle
+            .set_membership_record(&bytes)
             .map_err(to_js_error)
     }
 
@@ -231,9 +225,9 @@ impl Engine {
     /// reason in `EngineGroup.damaged`, until `setRepaired` has been called for each group.
     /// Persisted in the background.
     #[napi(catch_unwind)]
-    pub fn set_doubt(&self, why: String) -> Result<(), ErrorCode> {
-        self.attachment
-            .set_rollback_suspected(&why)
+    pub fn set_rollback_suspected(&self, reason: String) -> Result<(), ErrorCode> {
+        self.handle
+            .set_rollback_suspected(&reason)
             .map_err(to_js_error)
     }
 
@@ -242,7 +236,7 @@ impl Engine {
     /// applyCount, flushCount, durableHardStateSeq, splitCount.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
-        let progress: Progress = self.attachment.poll();
+        let progress: Progress = self.handle.poll();
         let numbers = [
             to_js_number(progress.durable),
             f64::from(progress.failed),
@@ -274,13 +268,13 @@ impl Engine {
     /// Returns the message of the failure that `poll` reports, or null while the engine is healthy.
     #[napi(catch_unwind)]
     pub fn failure(&self) -> Option<String> {
-        self.attachment.failure().map(|error| error.message)
+        self.handle.failure().map(|error| error.message)
     }
 
     /// Returns statistics for metrics. Allocates.
     #[napi(catch_unwind)]
     pub fn stats(&self) -> Result<EngineStats, ErrorCode> {
-        self.attachment
+        self.handle
             .stats()
             .map(|stats| EngineStats::from(&stats))
             .map_err(to_js_error)
@@ -289,22 +283,20 @@ impl Engine {
     /// Runs one unit of work in stepped mode. Returns false if the engine is idle.
     #[napi(catch_unwind)]
     pub fn step(&self) -> Result<bool, ErrorCode> {
-        self.attachment.step().map_err(to_js_error)
+        self.handle.step().map_err(to_js_error)
     }
 
     /// Sets the simulated clock in stepped mode. It drives the expiry of read snapshots.
     #[napi(catch_unwind)]
     pub fn set_now(&self, ms: f64) -> Result<(), ErrorCode> {
-        self.attachment
-            .set_now(to_u64("ms", ms)?)
-            .map_err(to_js_error)
+        self.handle.set_now(to_u64("ms", ms)?).map_err(to_js_error)
     }
 
     /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
     /// or torn. In-memory disks only.
     #[napi(catch_unwind)]
     pub fn crash(&self, seed: f64) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .engine()
             .crash(to_u64("seed", seed)?)
             .map_err(to_js_error)
@@ -323,16 +315,16 @@ impl Engine {
             "power-loss" => Fault::PowerLoss,
             other => return Err(bad_request(format!("unknown fault kind '{other}'"))),
         };
-        self.attachment
+        self.handle
             .engine()
             .fail_operation(to_u64("n", n)?, fault)
             .map_err(to_js_error)
     }
 
-    /// Like `limitMemoryDisk`, for this engine's in-memory disk.
+    /// Like `setMemoryDiskCapacity`, for this engine's in-memory disk.
     #[napi(catch_unwind)]
     pub fn set_capacity(&self, bytes: f64) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .engine()
             .set_capacity(parse_capacity(bytes)?)
             .map_err(to_js_error)
@@ -343,8 +335,8 @@ impl Engine {
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn close(&self) -> AsyncTask<CloseTask> {
         AsyncTask::new(CloseTask {
-            handle: self.attachment.clone(),
-            is_owner: self.owner,
+            handle: self.handle.clone(),
+            is_owner: self.is_owner,
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::engine::Engine;
 
 /// A group that a split has created on this node.
 #[napi(object)]
-pub struct EngineBirth {
+pub struct EngineSplitChild {
     pub group: u32,
     /// The group that was split.
     pub parent: u32,
@@ -26,9 +26,9 @@ pub struct EngineBirth {
     pub conf: Uint8Array,
 }
 
-impl From<SplitChild> for EngineBirth {
-    fn from(child: SplitChild) -> EngineBirth {
-        EngineBirth {
+impl From<SplitChild> for EngineSplitChild {
+    fn from(child: SplitChild) -> EngineSplitChild {
+        EngineSplitChild {
             group: child.group,
             parent: child.parent,
             index: to_js_number(child.applied.index),
@@ -42,7 +42,7 @@ impl From<SplitChild> for EngineBirth {
 
 /// A group's key range and size.
 #[napi(object)]
-pub struct EnginePlace {
+pub struct EngineDescriptor {
     /// The inclusive lower bound. Empty means unbounded.
     pub start: Uint8Array,
     /// The exclusive upper bound. Empty means unbounded.
@@ -53,9 +53,9 @@ pub struct EnginePlace {
     pub bytes: f64,
 }
 
-impl From<(KeyRange, u64)> for EnginePlace {
-    fn from((scope, bytes): (KeyRange, u64)) -> EnginePlace {
-        EnginePlace {
+impl From<(KeyRange, u64)> for EngineDescriptor {
+    fn from((scope, bytes): (KeyRange, u64)) -> EngineDescriptor {
+        EngineDescriptor {
             start: Uint8Array::new(scope.start),
             end: Uint8Array::new(scope.end),
             system: scope.system,
@@ -66,22 +66,22 @@ impl From<(KeyRange, u64)> for EnginePlace {
 
 /// A transaction lock in which a group is the participant or the coordinator.
 #[napi(object)]
-pub struct EngineLoan {
+pub struct EngineTxnLock {
     pub name: Uint8Array,
     /// The coordinator's group id.
-    pub home: u32,
+    pub coordinator: u32,
     /// The lowest locked key recorded in this group.
     pub first: Uint8Array,
     /// The highest locked key recorded in this group.
     pub last: Uint8Array,
 }
 
-impl From<TxnLockInfo> for EngineLoan {
-    fn from(lock: TxnLockInfo) -> EngineLoan {
+impl From<TxnLockInfo> for EngineTxnLock {
+    fn from(lock: TxnLockInfo) -> EngineTxnLock {
         let [first, last] = lock.key_bounds.map(Uint8Array::new);
-        EngineLoan {
+        EngineTxnLock {
             name: Uint8Array::new(lock.lock_id.to_vec()),
-            home: lock.coordinator,
+            coordinator: lock.coordinator,
             first,
             last,
         }
@@ -90,43 +90,40 @@ impl From<TxnLockInfo> for EngineLoan {
 
 /// The tombstone of a replica that was removed from this node.
 #[napi(object)]
-pub struct EngineRemoved {
+pub struct EngineTombstone {
     pub group: u32,
     /// The replica's id. The tombstone also covers the group's lower replica ids.
-    pub replica: f64,
+    pub replica_id: f64,
 }
 
 #[napi]
 impl Engine {
     /// Returns the group's key range and size, or null if it has no state on this node. Allocates.
     #[napi(catch_unwind)]
-    pub fn place(&self, group: u32) -> Result<Option<EnginePlace>, ErrorCode> {
-        let place = self.attachment.descriptor(group).map_err(to_js_error)?;
-        Ok(place.map(EnginePlace::from))
+    pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>, ErrorCode> {
+        let descriptor = self.handle.descriptor(group).map_err(to_js_error)?;
+        Ok(descriptor.map(EngineDescriptor::from))
     }
 
     /// Returns the group's applied transaction locks. Allocates.
     #[napi(catch_unwind)]
-    pub fn loans(&self, group: u32) -> Result<Vec<EngineLoan>, ErrorCode> {
-        let loans = self
-            .attachment
-            .transaction_locks(group)
-            .map_err(to_js_error)?;
-        Ok(loans.into_iter().map(EngineLoan::from).collect())
+    pub fn transaction_locks(&self, group: u32) -> Result<Vec<EngineTxnLock>, ErrorCode> {
+        let locks = self.handle.transaction_locks(group).map_err(to_js_error)?;
+        Ok(locks.into_iter().map(EngineTxnLock::from).collect())
     }
 
     /// Returns the groups that splits have created since the previous call. Allocates.
     #[napi(catch_unwind)]
-    pub fn births(&self) -> Result<Vec<EngineBirth>, ErrorCode> {
-        let births = self.attachment.take_split_children().map_err(to_js_error)?;
-        Ok(births.into_iter().map(EngineBirth::from).collect())
+    pub fn take_split_children(&self) -> Result<Vec<EngineSplitChild>, ErrorCode> {
+        let children = self.handle.take_split_children().map_err(to_js_error)?;
+        Ok(children.into_iter().map(EngineSplitChild::from).collect())
     }
 
     /// Returns true if a split, which `descriptor` may already reflect, has created a group that
     /// `takeSplitChildren` has not returned yet.
     #[napi(catch_unwind)]
-    pub fn is_birth_due(&self) -> Result<bool, ErrorCode> {
-        self.attachment
+    pub fn has_unreported_split_child(&self) -> Result<bool, ErrorCode> {
+        self.handle
             .has_unreported_split_child()
             .map_err(to_js_error)
     }
@@ -134,20 +131,22 @@ impl Engine {
     /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
     /// the given one. An empty response with `tag` arrives when the removal is durable.
     #[napi(catch_unwind)]
-    pub fn remove_group(&self, group: u32, replica: f64, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment
-            .remove_group(group, to_u64("replica", replica)?, tag)
+    pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .remove_group(group, to_u64("replicaId", replica_id)?, tag)
             .map_err(to_js_error)
     }
 
     /// Returns the tombstones of all removed replicas. Allocates.
     #[napi(catch_unwind)]
-    pub fn removed_groups(&self) -> Result<Vec<EngineRemoved>, ErrorCode> {
-        let removed = self.attachment.tombstones().map_err(to_js_error)?;
-        let removed = removed.into_iter().map(|(group, replica)| EngineRemoved {
-            group,
-            replica: to_js_number(replica),
-        });
-        Ok(removed.collect())
+    pub fn tombstones(&self) -> Result<Vec<EngineTombstone>, ErrorCode> {
+        let tombstones = self.handle.tombstones().map_err(to_js_error)?;
+        let tombstones = tombstones
+            .into_iter()
+            .map(|(group, replica_id)| EngineTombstone {
+                group,
+                replica_id: to_js_number(replica_id),
+            });
+        Ok(tombstones.collect())
     }
 }

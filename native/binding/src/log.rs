@@ -34,14 +34,14 @@ impl Engine {
         })
     }
 
-    /// Completes a record in place. Its payload must already be in `slab`, ending at `payloadEnd`.
+    /// Completes a record in place. Its payload must already be in `buffer`, ending at `payloadEnd`.
     /// Writes the header and checksum into the 56 bytes at `start`, and pads the payload with zeros
     /// to a multiple of 8. Returns the end offset of the record.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn seal(
         &self,
-        mut slab: Uint8ArraySlice<'_>,
+        mut buffer: Uint8ArraySlice<'_>,
         start: u32,
         payload_end: u32,
         kind: u8,
@@ -71,7 +71,7 @@ impl Engine {
             ))
         })?;
         let bytes = record::padded_size(payload);
-        let target = output_slice(&mut slab, start)?;
+        let target = output_slice(&mut buffer, start)?;
         let target = target.get_mut(..bytes).ok_or_else(|| {
             bad_request(format!(
                 "the buffer is too small for {bytes} bytes at offset {start}"
@@ -81,20 +81,20 @@ impl Engine {
         Ok(start + bytes as u32)
     }
 
-    /// Validates the records in slab[start..end), and writes eight numbers per record into `out`:
+    /// Validates the records in buffer[start..end), and writes eight numbers per record into `out`:
     /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
     /// or -1 - n if the record at offset n from `start` is invalid.
     #[napi(catch_unwind)]
     pub fn inspect(
         &self,
-        slab: Uint8ArraySlice<'_>,
+        buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         mut out: Float64ArraySlice<'_>,
     ) -> Result<i64, ErrorCode> {
-        let mut remaining = input_slice(&slab, start, end)?;
+        let mut remaining = input_slice(&buffer, start, end)?;
         let total_bytes = remaining.len();
-        // SAFETY: see `convert::output_slice`. `out` does not overlap `slab`, because ts/storage
+        // SAFETY: see `convert::output_slice`. `out` does not overlap `buffer`, because ts/storage
         // allocates it separately.
         let out = unsafe { out.as_mut() };
         let mut count = 0;
@@ -126,7 +126,7 @@ impl Engine {
     }
 
     /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
-    /// records in slab[start..end), as one WAL submission. The data is copied. Returns the WAL
+    /// records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
     /// sequence number, which `poll` reports once it is durable. Call `write` to start the write; a
     /// WAL thread that is already busy may pick it up earlier.
     ///
@@ -135,7 +135,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn submit(
         &self,
-        slab: Uint8ArraySlice<'_>,
+        buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         hard_states: Float64ArraySlice<'_>,
@@ -150,8 +150,8 @@ impl Engine {
             .chunks_exact(4)
             .map(parse_hard_state)
             .collect::<JsResult<Vec<_>>>()?;
-        self.attachment
-            .submit(input_slice(&slab, start, end)?, states)
+        self.handle
+            .submit(input_slice(&buffer, start, end)?, states)
             .map(to_js_number)
             .map_err(to_js_error)
     }
@@ -159,7 +159,7 @@ impl Engine {
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
     pub fn write(&self) -> Result<(), ErrorCode> {
-        self.attachment.write().map_err(to_js_error)
+        self.handle.write().map_err(to_js_error)
     }
 
     /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
@@ -170,7 +170,7 @@ impl Engine {
         index: f64,
         conf: Uint8ArraySlice<'_>,
     ) -> Result<f64, ErrorCode> {
-        self.attachment
+        self.handle
             .save_conf(group, to_u64("index", index)?, &conf)
             .map(to_js_number)
             .map_err(to_js_error)
@@ -190,7 +190,7 @@ impl Engine {
         out_start: u32,
     ) -> Result<i64, ErrorCode> {
         let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
-        self.attachment
+        self.handle
             .read_tail(
                 group,
                 from,
@@ -213,7 +213,7 @@ impl Engine {
         tag: u32,
     ) -> Result<(), ErrorCode> {
         let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
-        self.attachment
+        self.handle
             .fetch(group, from, to, max_bytes as usize, tag)
             .map_err(to_js_error)
     }
@@ -221,7 +221,7 @@ impl Engine {
     /// Allows log compaction up to `index`. Compaction never passes the store's flushed index.
     #[napi(catch_unwind)]
     pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .truncate(group, to_u64("index", index)?)
             .map_err(to_js_error)
     }
@@ -229,7 +229,7 @@ impl Engine {
     /// Returns the part of the group's log that completed syncs have made durable. Allocates.
     #[napi(catch_unwind)]
     pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
-        self.attachment
+        self.handle
             .durable(group)
             .map(EngineDurable::from)
             .map_err(to_js_error)
@@ -239,13 +239,13 @@ impl Engine {
     /// acknowledged. Blocks.
     #[napi(catch_unwind)]
     pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
-        self.attachment.set_repaired(group).map_err(to_js_error)
+        self.handle.set_repaired(group).map_err(to_js_error)
     }
 
     /// Returns the index just before the first entry that the log still holds.
     #[napi(catch_unwind)]
     pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment
+        self.handle
             .compacted(group)
             .map(to_js_number)
             .map_err(to_js_error)

@@ -12,25 +12,25 @@ use crate::convert::to_js_number;
 #[napi(object)]
 pub struct EngineIdentity {
     /// 32 hexadecimal digits. Equal on all nodes that may bootstrap a cluster together.
-    pub founders: String,
-    pub replica: u32,
+    pub bootstrap_id: String,
+    pub node_id: u32,
     /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
     pub uid: String,
     /// True if the node has never voted or acknowledged an entry.
-    pub blank: bool,
+    pub uninitialized: bool,
     /// 32 random hexadecimal digits, new at each start. They become the cluster id if this node
     /// bootstraps the cluster.
-    pub drawn: String,
+    pub candidate_cluster_id: String,
 }
 
 impl EngineIdentity {
     pub fn new(identity: Identity, candidate_cluster_id: [u8; 16]) -> EngineIdentity {
         EngineIdentity {
-            founders: identity.bootstrap_id_hex(),
-            replica: identity.node_id,
+            bootstrap_id: identity.bootstrap_id_hex(),
+            node_id: identity.node_id,
             uid: identity.uid_hex(),
-            blank: identity.uninitialized,
-            drawn: Hex(&candidate_cluster_id).to_string(),
+            uninitialized: identity.uninitialized,
+            candidate_cluster_id: Hex(&candidate_cluster_id).to_string(),
         }
     }
 }
@@ -199,10 +199,10 @@ pub struct EngineStats {
     pub store_compaction_pending_bytes: f64,
     pub store_background_errors: f64,
     /// The number of flushes that failed because the disk was full.
-    pub store_flush_refusals: f64,
+    pub store_flush_disk_full_count: f64,
     pub store_stalled: bool,
     /// The number of read snapshots that scans have pinned.
-    pub store_views: f64,
+    pub store_read_snapshots: f64,
     /// The number of sessions. Absent while an apply batch is being processed.
     pub store_sessions: Option<f64>,
 }
@@ -234,9 +234,9 @@ impl From<&Stats> for EngineStats {
             store_compactions_running: store.compactions_running as f64,
             store_compaction_pending_bytes: store.compaction_pending_bytes as f64,
             store_background_errors: store.background_errors as f64,
-            store_flush_refusals: to_js_number(stats.flush_disk_full_count),
+            store_flush_disk_full_count: to_js_number(stats.flush_disk_full_count),
             store_stalled: store.stalled,
-            store_views: store.read_snapshots as f64,
+            store_read_snapshots: store.read_snapshots as f64,
             store_sessions: store.sessions.map(to_js_number),
         }
     }

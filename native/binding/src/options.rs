@@ -15,25 +15,25 @@ pub struct EngineOptions {
     pub dir: String,
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
-    pub replica: u32,
+    pub node_id: u32,
     /// The directory id to use when formatting, as 16 hexadecimal digits. An empty string derives
     /// it from `entropy`.
     pub uid: String,
     /// A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
     /// string accepts the stored value, or derives one from `entropy` when formatting.
-    pub founders: String,
+    pub bootstrap_id: String,
     /// 64 random hexadecimal digits, new at each start.
     pub entropy: String,
     /// In 'stepped' mode no threads are started, and the caller drives all work through `step`.
     #[napi(ts_type = "'threads' | 'stepped'")]
     pub mode: String,
     /// The name of an in-memory disk. An empty string selects the real file system.
-    pub memory: String,
+    pub memory_disk: String,
     /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
     /// Whether to record each start for rollback detection. Needed if the node has peers or may get
     /// some.
-    pub note_openings: bool,
+    pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, keeping the readable part. See
     /// `EngineGroup.damaged`.
     pub repair: bool,
@@ -50,10 +50,10 @@ pub struct EngineOptions {
     pub inline_bytes_max: f64,
     pub queue_bytes_max: f64,
     pub results_bytes_max: f64,
-    pub answers_bytes_max: f64,
+    pub responses_bytes_max: f64,
     pub flush_log_bytes: f64,
-    pub views_max: u32,
-    pub view_idle_ms: f64,
+    pub read_snapshots_max: u32,
+    pub read_snapshot_idle_ms: f64,
 }
 
 fn config_error(text: String) -> napi::Error<ErrorCode> {
@@ -63,7 +63,7 @@ fn config_error(text: String) -> napi::Error<ErrorCode> {
 impl EngineOptions {
     pub fn into_core(self) -> JsResult<Options> {
         let to_usize = |name: &str, value: f64| to_u64(name, value).map(|bytes| bytes as usize);
-        let founders = match self.founders.as_str() {
+        let bootstrap_id = match self.bootstrap_id.as_str() {
             "" => None,
             text => Some(parse_id(text).ok_or_else(|| {
                 config_error(format!(
@@ -92,14 +92,14 @@ impl EngineOptions {
         };
         Ok(Options {
             dir: PathBuf::from(self.dir),
-            node_id: self.replica,
+            node_id: self.node_id,
             uid: parse_uid(&self.uid)?,
-            bootstrap_id: founders,
+            bootstrap_id,
             entropy: parse_entropy(&self.entropy)?,
             stepped,
-            memory_disk: (!self.memory.is_empty()).then_some(self.memory),
+            memory_disk: (!self.memory_disk.is_empty()).then_some(self.memory_disk),
             must_exist: self.must_exist,
-            track_incarnations: self.note_openings,
+            track_incarnations: self.track_incarnations,
             repair: self.repair,
             segment_bytes: to_u64("segmentBytes", self.segment_bytes)?,
             tail_bytes: to_usize("tailBytes", self.tail_bytes)?,
@@ -113,10 +113,10 @@ impl EngineOptions {
             inline_bytes_max: to_usize("inlineBytesMax", self.inline_bytes_max)?,
             queue_bytes_max: to_u64("queueBytesMax", self.queue_bytes_max)?,
             results_bytes_max: to_usize("resultsBytesMax", self.results_bytes_max)?,
-            responses_bytes_max: to_usize("answersBytesMax", self.answers_bytes_max)?,
+            responses_bytes_max: to_usize("responsesBytesMax", self.responses_bytes_max)?,
             flush_log_bytes: to_u64("flushLogBytes", self.flush_log_bytes)?,
-            read_snapshots_max: self.views_max as usize,
-            read_snapshot_idle_ms: to_u64("viewIdleMs", self.view_idle_ms)?,
+            read_snapshots_max: self.read_snapshots_max as usize,
+            read_snapshot_idle_ms: to_u64("readSnapshotIdleMs", self.read_snapshot_idle_ms)?,
         })
     }
 }

@@ -71,42 +71,35 @@ impl Engine {
     /// arrives when it is durable, or immediately if the latest snapshot is up to date.
     #[napi(catch_unwind)]
     pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment
-            .create_snapshot(group, tag)
-            .map_err(to_js_error)
+        self.handle.create_snapshot(group, tag).map_err(to_js_error)
     }
 
     /// Opens a backup stream over the given cross-shard snapshot, or over the applied state if that
     /// id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a u32.
     #[napi(catch_unwind)]
-    pub fn open_stream(&self, group: u32, cut: f64, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment
-            .open_stream(group, to_u64("cut", cut)?, tag)
+    pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .open_stream(group, to_u64("crossShardId", cross_shard_id)?, tag)
             .map_err(to_js_error)
     }
 
     /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
     #[napi(catch_unwind)]
     pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment
-            .read_stream(stream, tag)
-            .map_err(to_js_error)
+        self.handle.read_stream(stream, tag).map_err(to_js_error)
     }
 
     /// Closes a stream. An open stream pins overwritten data on disk.
     #[napi(catch_unwind)]
     pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
-        self.attachment.close_stream(stream).map_err(to_js_error)
+        self.handle.close_stream(stream).map_err(to_js_error)
     }
 
     /// Returns the snapshot that the group created or received most recently, or null if there is
     /// none. Allocates.
     #[napi(catch_unwind)]
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
-        let latest = self
-            .attachment
-            .latest_snapshot(group)
-            .map_err(to_js_error)?;
+        let latest = self.handle.latest_snapshot(group).map_err(to_js_error)?;
         Ok(latest.map(EngineSnapshot::from))
     }
 
@@ -114,14 +107,14 @@ impl Engine {
     /// Returns false if the snapshot no longer exists.
     #[napi(catch_unwind)]
     pub fn hold_snapshot(&self, id: String) -> Result<bool, ErrorCode> {
-        self.attachment
+        self.handle
             .hold_snapshot(&parse_snapshot_id(&id)?)
             .map_err(to_js_error)
     }
 
     #[napi(catch_unwind)]
     pub fn release_snapshot(&self, id: String) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .release_snapshot(&parse_snapshot_id(&id)?)
             .map_err(to_js_error)
     }
@@ -130,7 +123,7 @@ impl Engine {
     /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .read_snapshot(&parse_snapshot_id(&id)?, chunk, tag)
             .map_err(to_js_error)
     }
@@ -156,12 +149,12 @@ impl Engine {
             parts: chunks,
             bytes: to_u64("bytes", bytes)?,
         };
-        self.attachment
+        self.handle
             .receive_snapshot(group, announced, tag)
             .map_err(to_js_error)
     }
 
-    /// Copies slab[start..end) as one chunk of the snapshot that the group is receiving. The chunk
+    /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The chunk
     /// is verified before it is written. Responds like `receiveSnapshot`.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
@@ -169,13 +162,13 @@ impl Engine {
         &self,
         group: u32,
         chunk: u32,
-        slab: Uint8ArraySlice<'_>,
+        buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         tag: u32,
     ) -> Result<(), ErrorCode> {
-        self.attachment
-            .receive_part(group, chunk, input_slice(&slab, start, end)?, tag)
+        self.handle
+            .receive_part(group, chunk, input_slice(&buffer, start, end)?, tag)
             .map_err(to_js_error)
     }
 
@@ -196,7 +189,7 @@ impl Engine {
             true => None,
             false => Some((to_u64("confIndex", conf_index)?, conf.to_vec())),
         };
-        self.attachment
+        self.handle
             .install_snapshot(
                 group,
                 to_u64("index", index)?,

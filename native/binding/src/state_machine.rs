@@ -19,8 +19,8 @@ impl Engine {
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
-    pub fn evaluate(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
-        self.attachment
+    pub fn execute(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
+        self.handle
             .execute(group, to_u64("to", to)?)
             .map_err(to_js_error)
     }
@@ -40,17 +40,17 @@ impl Engine {
     ) -> Result<bool, ErrorCode> {
         let to = to_u64("to", to)?;
         let applied = if is_urgent {
-            self.attachment.apply(group, to, want_results)
+            self.handle.apply(group, to, want_results)
         } else {
-            self.attachment.apply_deferred(group, to, want_results)
+            self.handle.apply_deferred(group, to, want_results)
         };
         applied.map_err(to_js_error)
     }
 
     /// Wakes the apply thread to start the non-urgent work that `apply` has queued. Does not wait.
     #[napi(catch_unwind)]
-    pub fn write_late(&self) -> Result<(), ErrorCode> {
-        self.attachment.start_deferred_apply().map_err(to_js_error)
+    pub fn start_deferred_apply(&self) -> Result<(), ErrorCode> {
+        self.handle.start_deferred_apply().map_err(to_js_error)
     }
 
     /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
@@ -58,13 +58,15 @@ impl Engine {
     /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
     /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
     #[napi(catch_unwind)]
-    pub fn results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
-        Ok(self
-            .attachment
-            .take_results(output_slice(&mut out, out_start)?))
+    pub fn take_results(
+        &self,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        Ok(self.handle.take_results(output_slice(&mut out, out_start)?))
     }
 
-    /// Runs ReadBatches on one read snapshot. Both slab[start..end) and `out` hold frames of {
+    /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
     /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
     /// returns the bytes written. An empty output frame means that the response arrives later
     /// through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
@@ -73,16 +75,16 @@ impl Engine {
     pub fn read(
         &self,
         group: u32,
-        slab: Uint8ArraySlice<'_>,
+        buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
     ) -> Result<i64, ErrorCode> {
-        check_disjoint(&slab, &out)?;
-        let outcome = self.attachment.read(
+        check_disjoint(&buffer, &out)?;
+        let outcome = self.handle.read(
             group,
-            input_slice(&slab, start, end)?,
+            input_slice(&buffer, start, end)?,
             output_slice(&mut out, out_start)?,
         );
         Ok(match outcome.map_err(to_js_error)? {
@@ -91,19 +93,19 @@ impl Engine {
         })
     }
 
-    /// Requests one page for the ScanRequest in slab[start..end). The ScanPage arrives through
+    /// Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
     /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn scan(
         &self,
         group: u32,
         tag: u32,
-        slab: Uint8ArraySlice<'_>,
+        buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
     ) -> Result<(), ErrorCode> {
-        self.attachment
-            .scan(group, tag, input_slice(&slab, start, end)?)
+        self.handle
+            .scan(group, tag, input_slice(&buffer, start, end)?)
             .map_err(to_js_error)
     }
 
@@ -116,7 +118,7 @@ impl Engine {
         tag: u32,
         request: Uint8ArraySlice<'_>,
     ) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .changes(group, tag, &request)
             .map_err(to_js_error)
     }
@@ -124,14 +126,14 @@ impl Engine {
     /// Scans about `bytes` of keys and values, starting at the key `first`. Their live size and the
     /// last key arrive through `takeResponses` with `tag`.
     #[napi(catch_unwind)]
-    pub fn weigh(
+    pub fn measure_size(
         &self,
         group: u32,
         tag: u32,
         first: Uint8ArraySlice<'_>,
         bytes: u32,
     ) -> Result<(), ErrorCode> {
-        self.attachment
+        self.handle
             .measure_size(group, tag, &first, bytes as usize)
             .map_err(to_js_error)
     }
@@ -140,38 +142,38 @@ impl Engine {
     /// `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment.expired(group, tag).map_err(to_js_error)
+        self.handle.expired(group, tag).map_err(to_js_error)
     }
 
     /// Returns the log time before which no key of the group expires, or Infinity if no key has a
     /// TTL.
     #[napi(catch_unwind)]
-    pub fn due_at(&self, group: u32) -> Result<f64, ErrorCode> {
-        let expiry = self.attachment.next_expiry(group).map_err(to_js_error)?;
+    pub fn next_expiry(&self, group: u32) -> Result<f64, ErrorCode> {
+        let expiry = self.handle.next_expiry(group).map_err(to_js_error)?;
         Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
     }
 
     /// Adds the group's applied state to a cross-shard snapshot.
     #[napi(catch_unwind)]
-    pub fn pin_cut(&self, cut: f64, group: u32) -> Result<(), ErrorCode> {
-        self.attachment
-            .pin_cross_shard_snapshot(to_u64("cut", cut)?, group)
+    pub fn pin_cross_shard_snapshot(&self, snapshot_id: f64, group: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .pin_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?, group)
             .map_err(to_js_error)
     }
 
     /// Releases a cross-shard snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
-    pub fn close_cut(&self, cut: f64) -> Result<(), ErrorCode> {
-        self.attachment
-            .close_cross_shard_snapshot(to_u64("cut", cut)?)
+    pub fn close_cross_shard_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
+        self.handle
+            .close_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?)
             .map_err(to_js_error)
     }
 
     /// Releases a scan's read snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
-    pub fn close_view(&self, view: f64) -> Result<(), ErrorCode> {
-        self.attachment
-            .close_read_snapshot(to_u64("view", view)?)
+    pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
+        self.handle
+            .close_read_snapshot(to_u64("snapshotId", snapshot_id)?)
             .map_err(to_js_error)
     }
 
@@ -181,9 +183,13 @@ impl Engine {
     /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
     /// needed.
     #[napi(catch_unwind)]
-    pub fn answers(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
+    pub fn take_responses(
+        &self,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
         Ok(self
-            .attachment
+            .handle
             .take_responses(output_slice(&mut out, out_start)?))
     }
 
@@ -192,22 +198,22 @@ impl Engine {
     /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
     /// - -3 - n if `out` needs n bytes.
     #[napi(catch_unwind)]
-    pub fn peek(
+    pub fn get_cached(
         &self,
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
     ) -> Result<i64, ErrorCode> {
         check_disjoint(&key, &out)?;
-        self.attachment
+        self.handle
             .get_cached(group, &key, output_slice(&mut out, 0)?)
             .map_err(to_js_error)
     }
 
     /// Returns the index of the last executed entry.
     #[napi(catch_unwind)]
-    pub fn evaluated(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment
+    pub fn executed(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
             .executed(group)
             .map(to_js_number)
             .map_err(to_js_error)
@@ -216,7 +222,7 @@ impl Engine {
     /// Returns the index of the last entry written to RocksDB.
     #[napi(catch_unwind)]
     pub fn applied(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment
+        self.handle
             .applied(group)
             .map(to_js_number)
             .map_err(to_js_error)
@@ -225,7 +231,7 @@ impl Engine {
     /// Returns the last applied revision.
     #[napi(catch_unwind)]
     pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment
+        self.handle
             .revision(group)
             .map(to_js_number)
             .map_err(to_js_error)
@@ -234,8 +240,8 @@ impl Engine {
     /// Returns the applied cluster id as 32 hexadecimal digits, or an empty string if the cluster
     /// has no id yet.
     #[napi(catch_unwind)]
-    pub fn cluster(&self, group: u32) -> Result<String, ErrorCode> {
-        let cluster = self.attachment.cluster_id(group).map_err(to_js_error)?;
+    pub fn cluster_id(&self, group: u32) -> Result<String, ErrorCode> {
+        let cluster = self.handle.cluster_id(group).map_err(to_js_error)?;
         Ok(match cluster == [0; 16] {
             true => String::new(),
             false => Hex(&cluster).to_string(),
@@ -246,7 +252,7 @@ impl Engine {
     /// it.
     #[napi(catch_unwind)]
     pub fn flushed(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment
+        self.handle
             .flushed(group)
             .map(to_js_number)
             .map_err(to_js_error)
@@ -256,7 +262,7 @@ impl Engine {
     /// and may wait for the disk.
     #[napi(catch_unwind)]
     pub fn digest(&self, group: u32) -> Result<EngineDigest, ErrorCode> {
-        let (applied, digest) = self.attachment.digest(group).map_err(to_js_error)?;
+        let (applied, digest) = self.handle.digest(group).map_err(to_js_error)?;
         Ok(EngineDigest {
             applied: to_js_number(applied),
             digest,
@@ -266,6 +272,6 @@ impl Engine {
     /// Starts a flush of the store. `flushCount` in `poll` counts completed flushes.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> Result<(), ErrorCode> {
-        self.attachment.flush().map_err(to_js_error)
+        self.handle.flush().map_err(to_js_error)
     }
 }

@@ -11,7 +11,7 @@
 //!   uses `O_DIRECT | O_DSYNC` instead.
 //! - `bare-fdatasync`: direct mode only; an `O_DIRECT` write followed by `fdatasync`.
 //! - `log`: the `Wal` with its threads. The next record is already queued when a sync ends.
-//! - `log-lone`: the same, but each record is submitted only after the previous one is durable.
+//! - `log-sequential`: the same, but each record waits until the previous one is durable.
 
 use std::error::Error;
 use std::fs::{File, OpenOptions};
@@ -60,7 +60,11 @@ fn main() -> AnyResult<()> {
             print_result(round, name, baseline.run(config.duration)?);
         }
         print_result(round, "log", log.run_pipelined(config.duration)?);
-        print_result(round, "log-lone", log.run_sequential(config.duration)?);
+        print_result(
+            round,
+            "log-sequential",
+            log.run_sequential(config.duration)?,
+        );
     }
     log.wal.close()?;
     Ok(())

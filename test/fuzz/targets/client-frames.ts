@@ -134,7 +134,7 @@ export const CLIENT_FRAMES: Target = {
         uid: UID,
         address: '[::1]:2470',
         isRetry: true,
-        kind: 'engine',
+        kind: 'stateMachine',
         version: '0.1.0',
         levelMin: 1,
         levelMax: 2,

@@ -1,7 +1,7 @@
 // Sample values and decoder wrappers that several targets share.
 import { Builder } from 'flatbuffers';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
-import { Members } from '../../../ts/proto/generated/client/members.js';
+import { JsonBody } from '../../../ts/proto/generated/client/json-body.js';
 import { type Decoder, decoder } from '../decoder.js';
 
 export const ID = '0123456789abcdef'.repeat(2);
@@ -28,7 +28,7 @@ export const clientFrame = afterHeader(FRAME_HEADER_BYTES);
 /** The bytes of a FlatBuffers table up to the start of its only string. */
 const TABLE_PREFIX = (() => {
   const builder = new Builder(32);
-  builder.finish(Members.createMembers(builder, builder.createString('')));
+  builder.finish(JsonBody.createJsonBody(builder, builder.createString('')));
   return builder.asUint8Array().subarray(0, -4);
 })();
 

@@ -62,11 +62,11 @@ const NON_APPEND_MESSAGES: Message[] = [
   { ...MESSAGE_FIELDS, type: 'snapshot' },
 ];
 const CONTROL_MESSAGES: ControlMessage[] = [
-  { type: 'summons', group: 2, replica: 3, isVoter: true, index: 4, confIndex: 'AA==', start: 'é' },
+  { type: 'createReplica', group: 2, replica: 3, isVoter: true, index: 4, conf: 'AA==', start: 'é' },
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
-  { type: 'known', group: 1, sums: [5] },
-  { type: 'misses', group: 1, confIndex: 2, count: 1 },
-  { type: 'rest', group: 2, term: 1, index: 2 },
+  { type: 'digest', group: 1, sums: [5] },
+  { type: 'unreachableCount', group: 1, confIndex: 2, count: 1 },
+  { type: 'quiesce', group: 2, term: 1, index: 2 },
   { type: 'split', group: 2, id: 3, key: 'm' },
 ];
 
@@ -209,7 +209,7 @@ export const PEERS: Target = {
   }),
   'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
   pipe: {
-    samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')],
+    samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
     ...streamDecoder(readIpcMessages),
     allowsUnsafeNumbers: true,
   },

@@ -46,7 +46,9 @@ function changePage(): Uint8Array {
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
   const builder = new Builder(128);
   const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
-  builder.finish(ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createUnsentVector(builder, M), changes));
+  builder.finish(
+    ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, M), changes),
+  );
   return builder.asUint8Array();
 }
 
@@ -152,13 +154,13 @@ export const ANSWERS: Target = {
   },
   'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { node: 1, data: M }),
   'compact-reply': {
-    ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'made', index: 2 }]),
+    ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'done', index: 2 }]),
     allowsUnsafeNumbers: true,
   },
   'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
   status: {
     samples: [
-      jsonOf({ clusterId: ID, leader: 1, replicas: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
+      jsonOf({ clusterId: ID, leader: 1, nodes: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
     ],
     decode: (json) => parseClusterStatus(json.toString()),
     allowsUnsafeNumbers: true,

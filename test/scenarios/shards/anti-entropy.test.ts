@@ -45,7 +45,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const { id, digit, metaLeader } = await remoteShard(store);
   await store.runFor(2_000);
   const groupIds = (): number[] =>
-    sim.ids.flatMap((node) => sim.node(node).multiRaft?.groups.map((group) => group.id) ?? []);
+    sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((group) => group.id) ?? []);
   const lastIndex = (): number =>
     Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
@@ -141,7 +141,7 @@ test('after half of all control messages are lost, the shard maps converge and n
   };
   await store.runFor(20_000);
   const sums = messages.map((message) =>
-    message.type === 'known' && message.sums.length === 1 ? message.sums[0] : message,
+    message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,
   );
   assert.equal(typeof sums[0], 'number');
   assert.deepEqual([...new Set(sums)], [sums[0]]);

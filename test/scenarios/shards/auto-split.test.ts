@@ -74,7 +74,7 @@ test('a store over the size limit splits between key prefixes, keeps five replic
   const origins = [
     { from: 1, ...BY_SIZE },
     { from: 2, ...BY_SIZE },
-    { from: 3, by: 'hand', limit: 0 },
+    { from: 3, by: 'manual', limit: 0 },
   ];
   assert.deepEqual(
     shards.map(({ origin }) => origin),
@@ -141,7 +141,7 @@ test('a split command for an outdated key range is ignored', async () => {
 });
 
 test('the store of a replicated state machine never splits', async () => {
-  await using store = await open(4706, 1, { kind: 'engine' });
+  await using store = await open(4706, 1, { kind: 'stateMachine' });
   await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
   await fill(store, '', 1.5);
   assert.equal((await stableShards(store)).length, 1);

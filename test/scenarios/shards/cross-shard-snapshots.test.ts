@@ -253,7 +253,7 @@ test('a cross-shard snapshot is released when its client closes, or its coordina
 
 test('a snapshot of 100 shards counts as one read snapshot, and one client cannot use up the limit', async () => {
   const keys = Array.from({ length: 100 }, (_, i) => String.fromCharCode(0x100 + i));
-  const options = { storage: { viewsMax: 4 } };
+  const options = { storage: { readSnapshotsMax: 4 } };
   await using store = await ShardedHarness.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
   await store.runUntilDone(Promise.all(keys.map((key) => store.textKv.put(key, key))));
   const kv = localClientOn(store, 1);

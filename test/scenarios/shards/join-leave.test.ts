@@ -39,7 +39,7 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
   await store.runFor(1_000);
   const remaining = [3, 4, 5, 6];
   const compacted = remaining
-    .flatMap((id) => store.sim.node(id).multiRaft?.groups ?? [])
+    .flatMap((id) => store.sim.node(id).multiRaft?.replicas ?? [])
     .filter(({ raft }) => raft.firstIndex > 1);
   assert.ok(compacted.length > 10, `only ${compacted.length} logs were compacted`);
   await store.crash(...remaining);

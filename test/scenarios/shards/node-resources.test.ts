@@ -28,7 +28,7 @@ test('when a restarted node catches up, all shards of a leader node share one ra
   const limits = { catchUpBytesPerSecondMax: 256 * KiB, appendBytesMax: 128 * KiB };
   await using store = await ShardedHarness.open({ seed: 4801, nodes: 3, splits: '123456789', options: { limits } });
   const logBytesOf = (id: number): number =>
-    store.sim.node(id).multiRaft?.groups.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
+    store.sim.node(id).multiRaft?.replicas.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
   await store.crash(3);
   for (let i = 0; i < 40; i++)
     for (const key of DIGIT_KEYS) await store.runUntilDone(store.client.put(key, new Uint8Array(10 * KiB)));

@@ -97,7 +97,7 @@ export const bitRot: Fault = (sim) => {
  */
 export const wipeDisk: Fault = (sim) => {
   const { faultBudget, prng, options } = sim;
-  const mayLoseShards = options.placeEveryMs > 0 && prng.chance(0.3);
+  const mayLoseShards = options.placementEveryMs > 0 && prng.chance(0.3);
   const victim = pickDiskToLose(sim, (node) =>
     mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node),
   );

@@ -16,7 +16,7 @@ function allLinksOf(sim: SimulationContext, id: number): Link[] {
 
 /** Picks a random group: the meta group or a shard. */
 function pickGroup({ nodes, prng }: SimulationContext): number {
-  const groups = new Set(nodes.flatMap(({ multiRaft }) => multiRaft?.groups.map(({ id }) => id) ?? []));
+  const groups = new Set(nodes.flatMap(({ multiRaft }) => multiRaft?.replicas.map(({ id }) => id) ?? []));
   return groups.size > 1 ? prng.pick([...groups]) : META_GROUP;
 }
 
@@ -148,10 +148,10 @@ export const transferLeadership: Fault = (sim) => {
   leader.multiRaft?.requestTurn();
   const { prng, options } = sim;
   const delayMs = options.latencyMs * prng.between(0, 6);
-  const interference = prng.pick(['nothing', 'nothing', 'crash', 'cut']);
+  const interference = prng.pick(['nothing', 'nothing', 'crash', 'partition']);
   if (interference === 'crash')
     sim.schedule(delayMs, () => sim.killAndRestart(leader, 'power', drawFaultDuration(sim)));
-  if (interference === 'cut') {
+  if (interference === 'partition') {
     const links = allLinksOf(sim, prng.pick([leader.id, transferee]));
     sim.schedule(delayMs, () => partitionLinks(sim, links));
     sim.schedule(delayMs + drawFaultDuration(sim), () => healLinks(sim, links));

@@ -1,22 +1,22 @@
 /** The faults from which a run draws. Packet loss, duplication, reordering and clock drift are separate run options. */
 export const FAULTS = [
   'crash', // one, several or all nodes lose power or are stopped
-  'ambush', // a node loses power while it campaigns or installs a snapshot
-  'relive', // a forwarding follower restarts and forwards again before the leader has responded
-  'outrun', // a node is down while the others compact their logs
-  'cut', // one direction of a link between two nodes is partitioned
+  'crash-when-busy', // a node loses power while it campaigns or installs a snapshot
+  'restart-forwarder', // a forwarding follower restarts and forwards again before the leader has responded
+  'lag-past-compaction', // a node is down while the others compact their logs
+  'one-way-partition', // one direction of a link between two nodes is partitioned
   'isolate', // one node, often the leader, is partitioned from all others
-  'halves', // the nodes are partitioned into two sets
+  'partition', // the nodes are partitioned into two sets
   'clog', // one direction of a link is delayed
-  'overthrow', // successive leaders are isolated soon after their election
-  'strand', // messages to the leader are delayed, and messages from it are dropped
-  'hand-over', // a leadership transfer, possibly interrupted by a crash or a partition
-  'flip', // single bits flip in the frames from one node to another
+  'isolate-leaders', // successive leaders are isolated soon after their election
+  'strand-leader', // messages to the leader are delayed, and messages from it are dropped
+  'transfer-leadership', // a leadership transfer, possibly interrupted by a crash or a partition
+  'flip-bits', // single bits flip in the frames from one node to another
   'reset', // a connection between two nodes breaks
-  'client-cut', // clients are partitioned from a node
+  'client-partition', // clients are partitioned from a node
   'client-reset', // a client's connections break
   'pause', // a process is paused, often for longer than an election timeout
-  'jump', // a clock jumps forward
+  'clock-jump', // a clock jumps forward
   'slow-disk',
   'hung-disk',
   'failed-write', // a disk operation fails, which stops the node until it is restarted
@@ -25,14 +25,14 @@ export const FAULTS = [
   'store-write', // store writes fail a few times, or until the node stops
   'store-flush',
   'bit-rot', // bits flip in a node's acknowledged log data, which then needs log repair
-  'old-folder', // a data directory is copied and later rolled back to the copy, which then needs log repair
+  'rollback-data-dir', // a data directory is copied and later rolled back to the copy, which then needs log repair
   'power-loss', // the power fails in the middle of a disk operation
-  'emptied-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
+  'wipe-disk', // a node's disk is replaced with an empty one, so the node is permanently lost
 ] as const;
 
 /** Deliberate attacks, which are never drawn. Enable them with `--set faults=…`. */
 export const OPT_IN_FAULTS = [
-  'guess', // an attacker guesses a client's session id and writes into the session
+  'guess-session', // an attacker guesses a client's session id and writes into the session
 ] as const;
 
 export type FaultName = (typeof FAULTS)[number] | (typeof OPT_IN_FAULTS)[number];

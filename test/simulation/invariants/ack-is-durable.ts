@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * Source: Ongaro & Ousterhout 2014, figure 2; openraft `ee460f37`, etcd-io/raft async_storage_writes_append_aba_race;
  *         safety rule 2 (acknowledge only durable, matching entries) in docs/design-safety.md.
  */
-export class PromisesKept implements Invariant {
+export class AckIsDurable implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -21,7 +21,7 @@ export class PromisesKept implements Invariant {
     const durableEntry = from.image.durable[message.index - 1];
     const description = `${message.type} from ${from.id} to ${message.to} in term ${message.term} acknowledges entry ${message.index}`;
     if (durableEntry === undefined) {
-      this.#context.fail('PromisesKept', `${description}, but the durable log ends at ${from.image.durable.length}`);
+      this.#context.fail('AckIsDurable', `${description}, but the durable log ends at ${from.image.durable.length}`);
       return;
     }
     const leader = this.#context.replicas.find(({ id, isRemoved }) => id === message.to && !isRemoved);
@@ -29,7 +29,7 @@ export class PromisesKept implements Invariant {
     const leaderTerm = leader.raft.termAt(message.index) || leader.image.log[message.index - 1]?.term;
     if (leaderTerm !== durableEntry.term)
       this.#context.fail(
-        'PromisesKept',
+        'AckIsDurable',
         `${description} of term ${durableEntry.term}, but the leader's entry has term ${leaderTerm ?? 'none'}`,
       );
   }

@@ -7,7 +7,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: Schneider 1990, state machine replication; openraft `state_machine_safety`, dragonboat's "SMs in sync".
  */
-export class AppliedAlike implements Invariant {
+export class AppliedStateMatches implements Invariant {
   readonly #context: GroupContext;
   readonly #states = new Map<number, { readonly id: number; readonly digest: string }>(); // by applied index
 
@@ -22,7 +22,7 @@ export class AppliedAlike implements Invariant {
     if (expected === undefined) this.#states.set(applied, { id, digest });
     else if (expected.digest !== digest)
       this.#context.fail(
-        'AppliedAlike',
+        'AppliedStateMatches',
         `replicas ${expected.id} and ${id} have different states at applied index ${applied}`,
       );
   }

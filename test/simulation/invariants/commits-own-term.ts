@@ -6,7 +6,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: Ongaro & Ousterhout 2014, §5.4.2 and figure 8; LogCabin#44.
  */
-export class OwnTermCounting implements Invariant {
+export class CommitsOwnTerm implements Invariant {
   readonly #context: GroupContext;
   readonly #commits = new WeakMap<object, { term: number; commit: number }>();
 
@@ -25,7 +25,7 @@ export class OwnTermCounting implements Invariant {
     // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
     if (role === 'leader' && previous.term === term && commit > previous.commit && raft.termAt(commit) !== term)
       this.#context.fail(
-        'OwnTermCounting',
+        'CommitsOwnTerm',
         `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`,
       );
     previous.commit = commit;

@@ -7,7 +7,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft 437bcb8 and
  *         etcd#14370.
  */
-export class DurableAsTold implements Invariant {
+export class DurableAsReported implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -18,6 +18,6 @@ export class DurableAsTold implements Invariant {
     if (storage === null) return;
     const { term, vote, last, lastTerm } = storage.durableLog(group);
     const error = image.checkDurableState(term, vote, last, lastTerm);
-    if (error !== '') this.#context.fail('DurableAsTold', `if replica ${id} crashed now: ${error}`);
+    if (error !== '') this.#context.fail('DurableAsReported', `if replica ${id} crashed now: ${error}`);
   }
 }

@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: openraft `state_ordering`; safety rule 5 (no compaction past the flushed index) in docs/design-safety.md.
  */
-export class OrderOfMarks implements Invariant {
+export class IndexOrder implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -21,7 +21,7 @@ export class OrderOfMarks implements Invariant {
     const { applied, target } = driver.applier;
     if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
     const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;
-    this.#context.fail('OrderOfMarks', `the indexes of replica ${id} are out of order: ${indexes}`);
+    this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);
   }
 
   deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
@@ -30,7 +30,7 @@ export class OrderOfMarks implements Invariant {
     const flushed = storage.stateMachine.flushedIndex(group);
     if (compacted <= flushed || this.#canReplaySplit(compacted, storage.log)) return;
     this.#context.fail(
-      'OrderOfMarks',
+      'IndexOrder',
       `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`,
     );
   }

@@ -9,7 +9,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * Source: the safety argument in ts/multiraft/membership/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
  *         Recovery".
  */
-export class GivenBack implements Invariant {
+export class LogRepairComplete implements Invariant {
   readonly #context: GroupContext;
   readonly #requiredIndex = new Map<TrackedReplica, number>(); // the commit index when the repair began
 
@@ -39,7 +39,7 @@ export class GivenBack implements Invariant {
       const term = this.#context.committed[index - 1]?.term ?? 0;
       if (!lostImage.hasDurable(index, term) || image.hasDurable(index, term)) continue;
       this.#context.fail(
-        'GivenBack',
+        'LogRepairComplete',
         `replica ${id} finished log repair without entry ${index} of term ${term}, which it had acknowledged`,
       );
       return;

@@ -28,7 +28,7 @@ export class QueuesBounded implements Invariant {
       ['forwards', forwardsPending, limits.forwardFramesMax],
       ['bytes queued for the disk', queuedBytes, limits.queueBytesMax + SLACK_BYTES],
       ['bytes of results', resultsBytes, limits.resultsBytesMax + SLACK_BYTES],
-      ['bytes of responses', responsesBytes, limits.answersBytesMax + SLACK_BYTES],
+      ['bytes of responses', responsesBytes, limits.responsesBytesMax + SLACK_BYTES],
     ] as const;
     for (const [name, value, limit] of measured) {
       if (value > limit)

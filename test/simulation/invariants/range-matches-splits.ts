@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: native/core/src/store/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
  */
-export class EachKeyOnce implements Invariant {
+export class RangeMatchesSplits implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -22,6 +22,9 @@ export class EachKeyOnce implements Invariant {
     const actual = formatRange({ start: hex(descriptor.start), end: hex(descriptor.end), system: descriptor.system });
     const expected = formatRange(this.#context.rangeAt(applied));
     if (actual === expected) return;
-    this.#context.fail('EachKeyOnce', `replica ${id} has ${actual} at applied index ${applied}; expected ${expected}`);
+    this.#context.fail(
+      'RangeMatchesSplits',
+      `replica ${id} has ${actual} at applied index ${applied}; expected ${expected}`,
+    );
   }
 }

@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: Ongaro 2014, §6.4; for such bugs see etcd#741, etcd-io/raft#12680 and etcd-io/raft#397.
  */
-export class ReadsCurrent implements Invariant {
+export class ReadIndexCurrent implements Invariant {
   readonly #context: GroupContext;
   readonly #instrumented = new WeakSet<object>();
 
@@ -35,6 +35,6 @@ export class ReadsCurrent implements Invariant {
   #check(id: number, index: number, committed: number): void {
     if (index >= committed) return;
     const message = `replica ${id} serves a read at index ${index}, but entry ${committed} was committed before the request`;
-    this.#context.fail('ReadsCurrent', message);
+    this.#context.fail('ReadIndexCurrent', message);
   }
 }

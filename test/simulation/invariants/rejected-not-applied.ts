@@ -23,7 +23,7 @@ interface BatchState {
  *
  * Source: docs/protocol.md, "Errors".
  */
-export class RefusalsKept implements Invariant {
+export class RejectedNotApplied implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
   readonly #batches = new Map<string, BatchState>(); // keyed by `group/session/sequence`
   readonly #requests = new WeakMap<object, Map<number, string>>(); // batch ids, by connection and request id
@@ -72,7 +72,7 @@ export class RefusalsKept implements Invariant {
   onBatchApplied(id: string): void {
     const rejectionCode = this.#batches.get(id)?.rejectionCode;
     if (rejectionCode)
-      this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
+      this.#context.fail('RejectedNotApplied', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
   }
 
   onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {
@@ -88,7 +88,7 @@ export class RefusalsKept implements Invariant {
 
   #check(id: string, { rejectionCode, isLogged }: BatchState): void {
     if (rejectionCode === '' || !isLogged) return;
-    this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but is in a log`);
+    this.#context.fail('RejectedNotApplied', `batch ${id} was rejected with ${rejectionCode}, but is in a log`);
   }
 
   #getOrCreate(id: string): BatchState {

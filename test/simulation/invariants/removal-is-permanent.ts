@@ -9,7 +9,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: ts/multiraft/shards/lifecycle.ts; for such a bug see tikv/tikv#5852.
  */
-export class GoneForGood implements Invariant {
+export class RemovalIsPermanent implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -19,15 +19,18 @@ export class GoneForGood implements Invariant {
   onReplicaCreated({ id, node }: TrackedReplica): void {
     if (node.hasUndetectedRollback || node.repairing) return; // a rolled-back data directory restores removed replicas
     if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
-      this.#context.fail('GoneForGood', `replica ${id} was created again after its state was deleted`);
+      this.#context.fail('RemovalIsPermanent', `replica ${id} was created again after its state was deleted`);
   }
 
   onSend(from: TrackedReplica, message: Message): void {
     if (from.isRemoved || message.from !== from.id)
-      this.#context.fail('GoneForGood', `removed replica ${message.from} sends ${message.type} to ${message.to}`);
+      this.#context.fail(
+        'RemovalIsPermanent',
+        `removed replica ${message.from} sends ${message.type} to ${message.to}`,
+      );
   }
 
   onSubmit({ id, isRemoved }: TrackedReplica, _: WalSubmission): void {
-    if (isRemoved) this.#context.fail('GoneForGood', `removed replica ${id} writes to its log`);
+    if (isRemoved) this.#context.fail('RemovalIsPermanent', `removed replica ${id} writes to its log`);
   }
 }

@@ -7,7 +7,7 @@ import type { GroupContext, Invariant } from '../group-checker.js';
  *
  * Source: docs/protocol.md, "Frames".
  */
-export class AnsweredAsAsked implements Invariant {
+export class ResponseMatchesRequest implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
   readonly #pendingRequests = new WeakMap<object, Set<number>>(); // request ids, by connection
 
@@ -27,7 +27,7 @@ export class AnsweredAsAsked implements Invariant {
     if (kind === FRAME.leader || request === 0) return; // a notification, not a response
     if (this.#pendingRequests.get(connection)?.delete(request) === true) return;
     this.#context.fail(
-      'AnsweredAsAsked',
+      'ResponseMatchesRequest',
       `a client receives a response to request ${request} (frame kind ${kind}), which is not pending on this connection`,
     );
   }

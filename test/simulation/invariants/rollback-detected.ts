@@ -18,7 +18,7 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
  *
  * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/operations.md, "Backup and restore".
  */
-export class OldCopyNoticed implements Invariant {
+export class RollbackDetected implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -33,7 +33,7 @@ export class OldCopyNoticed implements Invariant {
     )
       return;
     this.#context.fail(
-      'OldCopyNoticed',
+      'RollbackDetected',
       `replica ${from.id} sends ${message.type} to ${message.to} before it has detected the rollback of its data directory`,
     );
   }

@@ -9,7 +9,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: ts/multiraft/shards/splits.ts.
  */
-export class SplitAlike implements Invariant {
+export class SplitDeterministic implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
   readonly #children = new Map<number, string>(); // serialized, by group id
 
@@ -23,7 +23,7 @@ export class SplitAlike implements Invariant {
     if (expected === undefined) this.#children.set(group, actual);
     else if (expected !== actual)
       this.#context.fail(
-        'SplitAlike',
+        'SplitDeterministic',
         `group ${group} starts as ${actual} on replica ${id}, but as ${expected} on another`,
       );
   }

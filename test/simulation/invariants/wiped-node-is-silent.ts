@@ -7,7 +7,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  *
  * Source: ts/multiraft/membership/membership.ts; for such a bug see the 2016 Jepsen analysis of RethinkDB.
  */
-export class EmptiedStaysOut implements Invariant {
+export class WipedNodeIsSilent implements Invariant {
   readonly #context: GroupContext;
 
   constructor(context: GroupContext) {
@@ -17,7 +17,7 @@ export class EmptiedStaysOut implements Invariant {
   onSend(from: TrackedReplica, message: Message): void {
     if (!from.node.wiped) return;
     this.#context.fail(
-      'EmptiedStaysOut',
+      'WipedNodeIsSilent',
       `replica ${from.id} sends ${message.type} to ${message.to} after its disk was wiped`,
     );
   }

@@ -33,18 +33,18 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
 /**
  * Classifies how an operation depends on the write directly before it:
  *
- * - `nothing`: they use different keys, so they commute.
- * - `covered`: it overwrites all of the write's keys without reading them, so the write has no visible effect.
- * - `used`: any other case.
+ * - `independent`: they use different keys, so they commute.
+ * - `overwritten`: it overwrites all of the write's keys without reading them, so the write has no visible effect.
+ * - `dependent`: any other case.
  */
-export function dependencyOn(write: Footprint, next: Footprint): 'nothing' | 'covered' | 'used' {
-  let isCovered = true;
-  for (const key of write.writes) isCovered &&= next.writes.has(key) && !next.reads.has(key);
-  if (isCovered) return 'covered';
+export function dependencyOn(write: Footprint, next: Footprint): 'independent' | 'overwritten' | 'dependent' {
+  let isOverwritten = true;
+  for (const key of write.writes) isOverwritten &&= next.writes.has(key) && !next.reads.has(key);
+  if (isOverwritten) return 'overwritten';
   for (const keys of [write.reads, write.writes]) {
-    for (const key of keys) if (next.reads.has(key) || next.writes.has(key)) return 'used';
+    for (const key of keys) if (next.reads.has(key) || next.writes.has(key)) return 'dependent';
   }
-  return 'nothing';
+  return 'independent';
 }
 
 /** Returns whether the order of two operations matters. */

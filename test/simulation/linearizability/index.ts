@@ -42,10 +42,10 @@ export interface CheckOptions {
    */
   readonly sessions?: boolean;
   /**
-   * Whether revisions increase across all keys (`one log`, the default) or only per key (`by key`). The latter skips
+   * Whether revisions increase across all keys (`global`, the default) or only per key (`per-key`). The latter skips
    * the revision checks and stale reads; use shards.ts for a complete check.
    */
-  readonly revisions?: 'one log' | 'by key';
+  readonly revisions?: 'global' | 'per-key';
 }
 
 export interface Failure {
@@ -77,7 +77,7 @@ export function checkHistory(history: History, options: CheckOptions = {}): Verd
   const keys = allKeys(history);
   const tasks = tasksOf(history);
   const analysis = analyzeUnknownWrites(tasks, keys);
-  const hasGlobalRevisions = options.revisions !== 'by key';
+  const hasGlobalRevisions = options.revisions !== 'per-key';
   if (hasGlobalRevisions) {
     const revisionViolation = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
     if (revisionViolation !== null) return revisionFailure(revisionViolation, history);

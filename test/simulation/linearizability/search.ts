@@ -173,8 +173,8 @@ class Search {
     const stillUnused: number[] = [];
     for (const write of frame.unusedWrites) {
       const dependency = this.#dependencyOn(write, taskIndex);
-      if (dependency === 'covered' || (dependency === 'nothing' && !isMovable)) return null;
-      if (dependency !== 'nothing') continue;
+      if (dependency === 'overwritten' || (dependency === 'independent' && !isMovable)) return null;
+      if (dependency !== 'independent') continue;
       if (taskIndex < write && !this.#isRequired(taskIndex) && !this.#isRequired(write)) return null; // the opposite order is tried instead
       stillUnused.push(write);
     }
@@ -202,7 +202,7 @@ class Search {
     if (this.#requiredTaken === this.#requiredTotal) return true;
     const window = this.#list.window();
     const unusedWrites = pendingWrites.filter(
-      (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'used'),
+      (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
     const isRedundant = forced.length > 0 && unusedWrites.length > 0;
     const candidates = !isRedundant && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
@@ -267,7 +267,7 @@ class Search {
 
   #dependencyOn(write: number, next: number): ReturnType<typeof dependencyOn> {
     const [a, b] = [this.#footprints[write], this.#footprints[next]];
-    return a === undefined || b === undefined ? 'used' : dependencyOn(a, b);
+    return a === undefined || b === undefined ? 'dependent' : dependencyOn(a, b);
   }
 
   /** Returns whether a write overwrites a unique value that a task not yet taken has observed. */

@@ -17,7 +17,7 @@ export function checkShardedHistory(history: History): Verdict {
   const atomicOperations = history.flatMap((op) =>
     isAtomic(op.input) ? op : keys.flatMap((key) => projectOntoKey(op, key) ?? []),
   );
-  return checkHistory(atomicOperations, { revisions: 'by key' });
+  return checkHistory(atomicOperations, { revisions: 'per-key' });
 }
 
 function isAtomic(input: Input): boolean {

@@ -66,7 +66,7 @@ export class JoiningNodes {
     const sim = this.#sim;
     sendMembershipRequest(sim, { type: 'join', ...joinRequest }, (response) => {
       if (!this.#pending.has(node)) return;
-      if (response?.kind === 'error' && response.error.code === 'ERAFT_REPLICA_UNKNOWN') {
+      if (response?.kind === 'error' && response.error.code === 'ERAFT_IDENTITY_MISMATCH') {
         this.cancelJoin(node, response.error);
         return;
       }

@@ -34,7 +34,7 @@ export class FakeCluster {
     }
     const model = this.groups.get(group);
     if (model === undefined) throw new Error(`received a frame for unknown group ${group}`);
-    return kind === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide'
+    return kind === FRAME.write && decodeBatchKind(frameBody(frame)) === 'crossShard'
       ? this.#executeCrossShard(model, frame)
       : model.handle(frame);
   }

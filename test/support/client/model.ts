@@ -78,7 +78,7 @@ export class GroupModel {
     const { kind, request } = readFrameHeader(frame);
     const body = frameBody(frame);
     if (!this.#ownsReadKeys(kind, body))
-      return encodeError(new EraftError('ERAFT_NOT_HERE', 'some of these keys belong to another shard'), 1, request);
+      return encodeError(new EraftError('ERAFT_WRONG_SHARD', 'some of these keys belong to another shard'), 1, request);
     if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, 1, request, 0, this.write(body));
     if (kind === FRAME.read) return encodeFrame(FRAME.readReply, 1, request, 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
@@ -88,7 +88,7 @@ export class GroupModel {
     }
     if (kind === FRAME.status) {
       const node = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
-      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, replicas: [node] }), 1, request);
+      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, nodes: [node] }), 1, request);
     }
     return encodeError(new EraftError('ERAFT_BAD_REQUEST', `kind ${kind}`), 1, request);
   }
@@ -128,7 +128,7 @@ export class GroupModel {
     }
     if (head.sequence !== session.lastSequence + 1)
       return buildResultBatch({ status: 2, count, lastSequence: session.lastSequence });
-    if (decodeBatchKind(body) !== 'wide' && !commands.every((command) => this.#ownsCommandKeys(command)))
+    if (decodeBatchKind(body) !== 'crossShard' && !commands.every((command) => this.#ownsCommandKeys(command)))
       return buildResultBatch({ status: 5, count, lastSequence: session.lastSequence });
     session.lastSequence = head.sequence;
     const results = this.#execute(commands, firstRevision);

@@ -98,7 +98,7 @@ export async function delaySnapshotStep(
 }
 
 export function countReadSnapshots({ sim }: ShardedHarness, nodes = sim.ids): number {
-  return nodes.reduce((sum, id) => sum + (sim.kvNode(id).metrics().storage?.storeViews ?? 0), 0);
+  return nodes.reduce((sum, id) => sum + (sim.kvNode(id).metrics().storage?.storeReadSnapshots ?? 0), 0);
 }
 
 /** Calls `action` in a loop. Returns a function that stops the loop and resolves with the number of calls. */

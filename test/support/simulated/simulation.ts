@@ -28,7 +28,7 @@ export class Simulation extends Cluster {
     observer.onChecked = (replica) => replica.pollRepair();
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
     this.hub.onInvalidFrame = (from, to, error) =>
-      observer.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
+      observer.fail('IntactFrameAccepted', `node ${to} rejected a frame from node ${from}: ${error}`);
     this.hub.onDelivery = (from, to, frame) => this.recordInTrace(`${from}>${to}`, frame);
   }
 

@@ -124,7 +124,7 @@ async function planNodes(plan: LocalClusterOptions): Promise<NodePlan[]> {
   const peers = peerPorts.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   return clientPorts.map((clientPort, i) => ({
     id: i + 1,
-    dataDir: join(plan.dataDir, `replica-${i + 1}`),
+    dataDir: join(plan.dataDir, `node-${i + 1}`),
     clientPort,
     peerPort: peerPorts[i] ?? 0,
     redisPort: redisPorts[i],

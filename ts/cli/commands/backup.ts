@@ -17,7 +17,7 @@ interface SnapshotFlags extends ClientFlags {
 }
 
 function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
-  if (state === 'made') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
+  if (state === 'done') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
   if (state === 'failed') return `node ${node}: snapshot failed: ${problem}`;
   return `node ${node}: unreachable, no snapshot was taken`;
 }
@@ -26,7 +26,7 @@ async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {
   const results = await withClient(flags, io, (client) => client.compact());
   const text = flags.json === true ? JSON.stringify(results, null, 2) : results.map(formatCompaction).join('\n');
   await write(io.stdout, `${text}\n`);
-  const made = results.filter(({ state }) => state === 'made');
+  const made = results.filter(({ state }) => state === 'done');
   return made.length > 0 && results.every(({ state }) => state !== 'failed') ? EXIT.ok : EXIT.failure;
 }
 
@@ -50,9 +50,9 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
   try {
     await withClient(flags, io, (client) => download(client, target, io));
     const { inspectBackup } = await import('../../storage/offline-tools.js');
-    const { snapshots, missing } = await inspectBackup(target.partialPath);
-    if (missing !== '')
-      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missing}`);
+    const { snapshots, missingRanges } = await inspectBackup(target.partialPath);
+    if (missingRanges !== '')
+      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missingRanges}`);
     commitBackupFile(target);
     await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
     return EXIT.ok;

@@ -59,19 +59,19 @@ function rangeFields({ group, start, end, system }: InspectedSnapshot): Field[] 
   return [['shard', `${group}, from ${from} ${end === '' ? 'to the last key' : `up to ${to}`}`]];
 }
 
-function formatBackup({ snapshots, missing }: InspectedBackup): string {
+function formatBackup({ snapshots, missingRanges }: InspectedBackup): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
   const header = formatFields([
     ['backup', `${count} shards, ${bytes} bytes`],
     ['keys', keys],
     ['revision', revision],
-    ...incompleteFields(missing),
+    ...incompleteFields(missingRanges),
   ]);
   return `${header}${snapshots.map((snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`).join('')}`;
 }
 
-function incompleteFields(missing = ''): Field[] {
-  return missing === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missing}`]];
+function incompleteFields(missingRanges = ''): Field[] {
+  return missingRanges === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missingRanges}`]];
 }
 
 function snapshotFields(item: InspectedSnapshot): Field[] {
@@ -80,7 +80,7 @@ function snapshotFields(item: InspectedSnapshot): Field[] {
     ...rangeFields(item),
     ['format', item.version],
     ['cluster', item.cluster || 'no id assigned yet'],
-    ['bootstrap id', item.founders],
+    ['bootstrap id', item.bootstrapId],
     ['index, term', `${item.index}, ${item.term}`],
     ['revision', item.revision],
     ['keys, sessions', `${item.keys}, ${item.sessions}`],
@@ -130,14 +130,14 @@ function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
 
 /** Formats the result as text. `--json` prints more fields. */
 function formatInspected(item: InspectionResult): string {
-  if (item.kind === 'snapshot') return formatFields([...snapshotFields(item), ...incompleteFields(item.missing)]);
+  if (item.kind === 'snapshot') return formatFields([...snapshotFields(item), ...incompleteFields(item.missingRanges)]);
   if (item.kind === 'backup') return formatBackup(item);
   if (item.kind === 'log') return formatLog(item, '');
   const header = formatFields([
-    ['data directory of node', item.replica],
-    ['bootstrap id', item.founders],
+    ['data directory of node', item.nodeId],
+    ['bootstrap id', item.bootstrapId],
     ['directory id', item.uid],
-    ['has voted or acknowledged entries', item.blank ? 'no' : 'yes'],
+    ['has voted or acknowledged entries', item.uninitialized ? 'no' : 'yes'],
     ...(item.backup === undefined ? [] : [['restored or recovered from', item.backup] as const]),
   ]);
   const log = item.log === undefined ? '  log: none\n' : formatLog(item.log, '  ');

@@ -15,7 +15,7 @@ interface ServeFlags extends Readonly<Record<string, unknown>> {
 }
 
 const HELP_HEADINGS: Readonly<Record<OptionGroup, string>> = {
-  replica: 'Node:',
+  node: 'Node:',
   logging: 'Logging:',
   storage: 'Storage:',
   replication: 'Replication and limits:',

@@ -49,7 +49,7 @@ function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] 
     formatBytes(logBytes),
     formatBytes(storeBytes),
     ...(isSharded
-      ? [formatNumber(node.shardsHeld), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)]
+      ? [formatNumber(node.shardReplicas), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)]
       : []),
   ];
 }

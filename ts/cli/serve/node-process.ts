@@ -49,7 +49,7 @@ export async function runNode(
   if (!(await waitUntilHostResolves(config.listen.host, logger, stop))) return EXIT.ok;
   const pollMicros = resolvePollMicros(config);
   const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
-  context.replica = node.id;
+  context.node = node.id;
   const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
   const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
   logger.info(`${dataState}; serving clients on ${server.address}`, {
@@ -150,7 +150,7 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
 
 /** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
 function resolvePollMicros({ pollMicros }: ServeConfig): number {
-  return pollMicros ?? (loadOsScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
+  return pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
 }
 
 function createJoinCallback(
@@ -164,7 +164,7 @@ function createJoinCallback(
       return await joinCluster(endpoints, joinRequest, tls, token);
     } catch (cause) {
       if (cause instanceof LoopbackJoinError) throw cause;
-      if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
+      if (!EraftError.is(cause) || ['ERAFT_IDENTITY_MISMATCH', 'ERAFT_TLS'].includes(cause.code)) throw cause;
       const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
       const advice = isDenied
         ? 'Specify an administrator token with --join-token-file'

@@ -1,4 +1,7 @@
-// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards.
+// The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards. A shard is a key range
+// that one Raft group serves. In this API, a `Configuration` is the list of shards with their nodes, not a Raft
+// configuration. A node's role (voter or learner) is its role in the meta group, the Raft group that stores the
+// cluster's metadata.
 
 import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -77,8 +80,8 @@ export interface Cluster {
    */
   replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
-   * Transfers leadership of the cluster to a node, which leads until it stops or is partitioned away. If the cluster
-   * has several shards, each of them keeps its own leader.
+   * Transfers leadership of the meta group, which stores the cluster's metadata, to a node. The node leads until it
+   * stops or is partitioned away. If the cluster has several shards, each of them keeps its own leader.
    *
    * @param node - The id of the new leader.
    * @param options.shard - Makes `node` the preferred leader of this shard instead. The node then leads the shard

@@ -67,6 +67,7 @@ async function* backupChunks(
     for (let part = 0; ; part++) {
       const reply = await fetchChunk(part);
       node = reply.node;
+      // An empty chunk ends the backup.
       isComplete = reply.data.length === 0;
       if (isComplete) return;
       yield reply.data;
@@ -97,7 +98,7 @@ export async function compactAllNodes(
       request,
       decodeCompactReply,
     );
-    if (results.every(({ state }) => state !== 'making')) return results;
+    if (results.every(({ state }) => state !== 'running')) return results;
     await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
   }
 }
@@ -121,7 +122,8 @@ export function createAdminSender(deps: AdminDeps, options: CallOptions | undefi
   return async (description, kind, responseKind, frame, decode) => {
     deps.assertOpen();
     const deadline = deps.clock.now() + timeoutMs;
-    // Pin the connection. Reconnecting to the leader would resend the request there and start the work twice.
+    // Stay on this connection. If the client switched to the leader now, it would resend the request there and start
+    // the work twice.
     const unpin = deps.channel.pinConnection();
     return await deps.singleRequests
       .send({ frame, kind, responseKind, description, deadline, signal, generation: undefined, decode })

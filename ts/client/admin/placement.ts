@@ -21,14 +21,14 @@ export interface ShardInfo {
   readonly leader: number | null;
   /** The approximate size on each node's disk, in bytes. */
   readonly bytes: number;
-  /** True if `move` has fixed the shard's nodes. `release` resets it. */
+  /** True if `Cluster.move` has fixed the shard's nodes. `Cluster.release` resets it. */
   readonly pinned: boolean;
   /**
-   * The nodes requested with `move`. They differ from `nodes` while the shard is moving, or while a target node is
-   * unreachable or out of disk space.
+   * The nodes requested with `Cluster.move`. They differ from `nodes` while the shard is moving, or while a target node
+   * is unreachable or out of disk space.
    */
   readonly wanted: readonly number[];
-  /** The preferred leader requested with `lead`, or `null` if there is none. */
+  /** The preferred leader requested with `Cluster.lead`, or `null` if there is none. */
   readonly wantedLeader: number | null;
   /** The split that created this shard. `null` if the store has never been split. */
   readonly origin: ShardOrigin | null;

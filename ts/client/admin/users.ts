@@ -147,6 +147,7 @@ export class UserAdmin implements Users {
   }
 
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
+    // `change` is a random id, which lets the cluster recognize a retry of this change.
     const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
     return (await awaitAdminChange(response, options)).users[0];
   }

@@ -1,4 +1,5 @@
-// The fast path for `get` in an embedded store: a synchronous read from the local node's memory.
+// The fast path for `get` in an embedded store: a synchronous read from the local node's memory. Its use is limited per
+// *turn*, which is one iteration of the event loop.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
@@ -9,7 +10,10 @@ export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnedBytes | u
 
 /** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
 const BUDGET_PER_TURN = 1_024;
-/** With this many gets in a turn, a batch is cheaper, because its memory accesses overlap. */
+/**
+ * If this many gets took the batched path in one turn, the next turn uses no cached reads. A large batch is cheaper,
+ * because its memory accesses overlap.
+ */
 const BATCH_THRESHOLD = 256;
 
 /**

@@ -70,7 +70,7 @@ export class ReadCall extends Call {
 }
 
 /** Errors whose message explains a timeout, and is therefore included in the timeout error. */
-const INFORMATIVE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LENT'];
+const INFORMATIVE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LOCKED'];
 
 /** Creates the error for a read that reached its deadline. `cause` is the last error that the read received. */
 export function readTimeoutError(description: string, cause: EraftError | undefined): EraftError {
@@ -86,6 +86,6 @@ export function readTimeoutError(description: string, cause: EraftError | undefi
  * node failures qualify. A stale route does not: the router must find the new shard first.
  */
 export function isRetryableRead(error: EraftError): boolean {
-  if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_NOT_HERE') return false;
+  if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_WRONG_SHARD') return false;
   return error.retryable || error.outcome === 'unknown' || isNodeFailure(error);
 }

@@ -1,5 +1,5 @@
 // One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
-// parallel.
+// parallel. cross-shard-reader.ts repeats rounds until it has a consistent result.
 import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
@@ -11,8 +11,8 @@ import { type ReadParams, responseTooLarge } from './pipeline.js';
 /** The result of one round, in the order of the call's keys. */
 export interface RoundResult {
   /**
-   * For an existing key, its revision. For a missing key, its negated absence marker, which changes whenever the key
-   * may have been written. Zero if there is no version to compare.
+   * For an existing key, its revision. For a missing key, its negated absence token, a number that changes whenever the
+   * key may have been written. Zero if there is no version to compare.
    */
   readonly versions: number[];
   readonly values: (OwnedBytes | undefined)[];
@@ -83,7 +83,7 @@ export class CrossShardRead implements ReadLocation {
   /**
    * Reads all keys once. Rejects with the same errors as a single-shard read.
    *
-   * @returns Undefined if the round must be repeated, because a route was stale or the snapshot was lost.
+   * @returns Undefined if the round must be repeated, because a shard has split or the cross-shard snapshot was lost.
    */
   readRound(
     shards: { shardForKey(key: Bytes): Shard | undefined },
@@ -140,4 +140,4 @@ export class CrossShardRead implements ReadLocation {
   }
 }
 
-const RESTART_ROUND_CODES = ['ERAFT_NOT_HERE', 'ERAFT_SNAPSHOT_LOST'];
+const RESTART_ROUND_CODES = ['ERAFT_WRONG_SHARD', 'ERAFT_SNAPSHOT_LOST'];

@@ -1,5 +1,6 @@
-// Implements getMany across shards with a double collect: the keys are read repeatedly until two consecutive rounds
-// return the same versions. If the keys change too often, they are read from a cross-shard snapshot instead.
+// Implements getMany across shards with a double collect (Afek et al., 1993): the keys are read in rounds until two
+// consecutive rounds return the same versions. If the keys change too often, they are read from a cross-shard snapshot
+// instead: a point-in-time view of several shards, which briefly pauses their writes while it is taken.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -26,6 +27,7 @@ const SECOND_COLLECT: ReadParams = {
   minRevision: 0,
   flags: READ_FLAG.absenceTokens,
 };
+/** The number of failed comparisons after which a call falls back to a snapshot. */
 const COMPARISONS_MAX = 3;
 /** If rounds take longer than this, fall back to a snapshot without further comparisons. */
 const COMPARING_MS_MAX = 200;
@@ -35,10 +37,11 @@ const COMPARING_MS_MAX = 200;
  */
 const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
 /**
- * For this long after a failure, only calls for the same set of shards share a snapshot. It is also their timeout,
- * because giving up early on a busy cluster would waste snapshots.
+ * For this long after a snapshot has failed to open, only calls for the same set of shards share a snapshot. The same
+ * value is the timeout for opening those snapshots, because giving up early on a busy cluster would waste them.
  */
 const ISOLATION_MS = 10_000;
+/** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
 const ALL_SHARDS = '';
 
 interface SnapshotWaiter {
@@ -60,6 +63,7 @@ export class CrossShardReader {
    * might miss earlier writes.
    */
   #waiters: SnapshotWaiter[] = [];
+  /** The shard sets for which a snapshot is being opened. */
   readonly #openingSnapshots = new Set<string>();
   #isolatedUntil = Number.NEGATIVE_INFINITY;
   /** The number of keys of the calls that wait for a snapshot. */
@@ -86,8 +90,8 @@ export class CrossShardReader {
   // Claim:   at that time, every key had the version that both rounds returned.
   // Why:     the first round, however stale, shows that the version was committed by then. The second round is
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
-  // Assumes: a key never has the same revision twice, and a missing key has a marker that changes with every write
-  //          (store/row_cache.rs). A linearizable read waits for transactions that have locked its keys.
+  // Assumes: a key never has the same revision twice, and a missing key has an absence token that changes with every
+  //          write (store/row_cache.rs). A linearizable read waits for transactions that have locked its keys.
   // Tested:  test/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
@@ -175,7 +179,7 @@ export class CrossShardReader {
 
   /**
    * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
-   * for the keys between its own.
+   * to read a wider range. Each range ends at its key followed by a zero byte.
    */
   #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
     const keys = new Map<number, Uint8Array>();

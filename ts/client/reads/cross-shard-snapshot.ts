@@ -1,5 +1,5 @@
-// The client's handle on a cross-shard snapshot. The connected node creates the snapshot and keeps it for this
-// connection.
+// The client's handle on a cross-shard snapshot: a point-in-time view of several shards, which serves scans and getMany
+// calls. The connected node creates the snapshot and keeps it for this connection.
 
 import type { Bytes } from '../../base/bytes.js';
 import { compareBytes } from '../../base/bytes.js';
@@ -30,7 +30,10 @@ export interface CrossShardSnapshotOptions {
 
 export class CrossShardSnapshotHandle {
   readonly id: number;
-  /** The channel generation in which the snapshot was opened. The snapshot is lost if it changes. */
+  /**
+   * Identifies the connection on which the snapshot was opened; see `Channel.generation`. A reconnect loses the
+   * snapshot.
+   */
   readonly generation: number;
   readonly #channel: Channel;
   readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
@@ -42,7 +45,7 @@ export class CrossShardSnapshotHandle {
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
-    // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
+    // A `neighbor` of 0 stops nodes from rejecting requests after a split: the snapshot keeps its original ranges.
     this.#shards = shards.map((entry) => ({
       ...entry,
       shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 },
@@ -89,7 +92,9 @@ export class CrossShardSnapshotHandle {
     return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
   }
 
-  /** Releases the snapshot. If the request is lost, the node releases it after a timeout. */
+  /**
+   * Releases the snapshot without waiting for a response. If the request is lost, the node releases it after a timeout.
+   */
   close(): void {
     const channel = this.#channel;
     if (channel.isUp && channel.generation === this.generation)
@@ -97,6 +102,7 @@ export class CrossShardSnapshotHandle {
         encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#brief }),
         FRAME.crossShardSnapshot,
         META_GROUP,
+        // The timeout in milliseconds.
         1,
         ignoreResponse(FRAME.crossShardSnapshotReply),
       );

@@ -1,4 +1,5 @@
-// Batches the point reads for one Raft group, sends the batches and distributes the results.
+// Batches the point reads for one Raft group, sends the batches at the end of the event-loop turn, and distributes the
+// results. router.ts chooses the pipeline for each read.
 //
 // Reads can be retried freely. The group serves each batch from one snapshot, and a call is never split across batches,
 // so all keys of a call are read at the same point in time.
@@ -28,6 +29,7 @@ import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 export interface ReadParams {
   /** A `CONSISTENCY` value. */
   readonly consistency: number;
+  /** The revision that the replica must have applied. For a read from a cross-shard snapshot, the snapshot's id. */
   readonly minRevision: number;
   /** A combination of `READ_FLAG` bits. */
   readonly flags: number;
@@ -89,6 +91,7 @@ class ReadBatch implements ResponseHandler, ReadLocation {
     return this.#owner.lastError;
   }
 
+  /** True if a caller is still waiting for one of the batch's reads. */
   get isAwaited(): boolean {
     return this.calls.some((call) => !call.isSettled);
   }
@@ -289,7 +292,7 @@ export class ReadPipeline implements ReadLocation {
 
   /**
    * Handles a response that omitted values to stay within the frame limit. The affected reads are retried in smaller
-   * batches.
+   * batches, each of which is filled until its values take half a frame.
    */
   #handleTruncatedResponse(batch: ReadBatch, body: Uint8Array): void {
     const keys = decodeReadKeys(frameBody(batch.frame));
@@ -322,14 +325,14 @@ export class ReadPipeline implements ReadLocation {
 
   onBatchRejected(batch: ReadBatch, error: EraftError): void {
     batch.isInFlight = false;
-    if (error.code === 'ERAFT_NOT_HERE') {
+    if (error.code === 'ERAFT_WRONG_SHARD') {
       this.#removeBatch(batch);
       this.#owner.onStaleRoute(batch.shard, unbatchReads(batch));
       return;
     }
     this.#lastError = error;
     const isStale = batch.params.consistency === CONSISTENCY.stale;
-    if (error.code === 'ERAFT_KEY_LENT' && (batch.calls.length > 1 || isStale)) this.#splitBlockedBatch(batch);
+    if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || isStale)) this.#splitBlockedBatch(batch);
     if (isRetryableRead(error)) {
       if (isNodeFailure(error)) this.#deps.channel.fail(error);
       this.#backoff.wait(() => this.flush());
@@ -341,8 +344,9 @@ export class ReadPipeline implements ReadLocation {
   }
 
   /**
-   * Splits a batch that is blocked by a transaction lock into up to eight smaller ones, so that unaffected reads can
-   * proceed. A single blocked stale read becomes linearizable, so that it waits in the leader's lock wait queue.
+   * Splits a batch into up to eight smaller ones after a cross-shard transaction has locked one of its keys, so that
+   * unaffected reads can proceed. A single blocked stale read is retried as linearizable, because only then does the
+   * leader hold it until the key is unlocked.
    */
   #splitBlockedBatch(batch: ReadBatch): void {
     this.#removeBatch(batch);

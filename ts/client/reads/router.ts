@@ -1,4 +1,6 @@
-// Routes each point read to the Raft group that has its keys. Reads are unordered and can be retried freely.
+// Routes each point read to the pipeline of the Raft group that has its keys, which sends it at the end of the
+// event-loop turn. Reads are unordered and can be retried freely. A route is *stale* if the shard has split since the
+// client fetched its shard map.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
@@ -59,8 +61,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
 
   /** Accepts a read. If this throws an EraftError, the read was not accepted. */
   submit(call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal: AbortSignal | undefined): void {
-    // Check the limits once per call, so that a cross-shard read's keys for one shard cannot crowd out its keys for the
-    // next.
+    // Check the limits once per call, not once per shard, so that a cross-shard read is never rejected halfway.
     const queuedKeys = this.backlog.keys + this.#crossShard.waitingKeys;
     if (queuedKeys >= this.#limits.queueKeysMax || this.backlog.bytes >= this.#limits.queueBytesMax) {
       throw new EraftError(
@@ -126,8 +127,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   #reroute({ call, keys, params }: UnbatchedRead): void {
     if (call.isSettled) return;
     try {
-      // The cross-shard read then starts a new round.
-      if (call instanceof ShardReadCall) throw new EraftError('ERAFT_NOT_HERE', 'a shard has split');
+      // This read is one shard's part of a cross-shard read. The error makes that read start again with the new map.
+      if (call instanceof ShardReadCall) throw new EraftError('ERAFT_WRONG_SHARD', 'a shard has split');
       const shard = this.#commonShard(keys);
       if (shard === undefined) this.#crossShard.submit(call, keys);
       else this.#enqueue(shard, call, keys, params);

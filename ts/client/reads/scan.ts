@@ -1,5 +1,6 @@
 // Range scans. A scan fetches pages one at a time, shard by shard, and requests a page only after the previous one was
-// consumed.
+// consumed. With the `snapshot` option, all pages come from one point in time: from a *read snapshot* (a pinned RocksDB
+// snapshot) if the range lies in one shard, and otherwise from a cross-shard snapshot.
 import { types } from 'node:util';
 import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -97,6 +98,7 @@ async function* scanPages<K, V>(
 ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
   const plan = parseScanOptions(options, deps.timeoutMs);
   const { reverse } = plan;
+  // Group 0 does not exist, so `lastPage` does not constrain the first page.
   const state: ScanState = { range: plan.range, limit: plan.limit, lastPage: { group: 0, revision: 0 } };
   let unpin: (() => void) | undefined;
   const release = (): void => {
@@ -141,7 +143,10 @@ interface LastPage {
   readonly revision: number;
 }
 
-/** A read snapshot on a node. It is tied to one connection, and to the shard's range at the time when it was opened. */
+/**
+ * A read snapshot on a node. It is tied to the connection that `generation` identifies (see `Channel.generation`), and
+ * to the shard's range at the time when it was opened.
+ */
 interface ReadSnapshot {
   readonly id: number;
   readonly shard: Shard;
@@ -213,11 +218,12 @@ async function fetchPage<K, V>(
       );
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      if (error.code === 'ERAFT_KEY_LENT' && !linearizable) {
-        linearizable = true; // A linearizable read waits for the transaction lock on the leader.
+      if (error.code === 'ERAFT_KEY_LOCKED' && !linearizable) {
+        // A cross-shard transaction has locked a key. A linearizable read waits on the leader until it is unlocked.
+        linearizable = true;
         continue;
       }
-      if (error.code !== 'ERAFT_NOT_HERE') throw error;
+      if (error.code !== 'ERAFT_WRONG_SHARD') throw error;
       if (readSnapshot !== undefined) throw snapshotLost();
       await shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
     }
@@ -254,10 +260,10 @@ async function fetchPageFromShard<K, V>(
     kind: FRAME.scan,
     responseKind: FRAME.scanPage,
     group: shard.group,
-    // A snapshot keeps its range after a split, so skip the stale-route check.
+    // A snapshot keeps its range after a split. Zero stops nodes from rejecting the request because of one.
     neighbour: state.readSnapshot === undefined ? shard.neighbour : 0,
     description: PAGE_REQUEST,
-    noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LENT',
+    noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
     deadline,
     signal: plan.signal,
     generation: state.readSnapshot?.generation,
@@ -280,6 +286,7 @@ type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnedBytes, OwnedBytes> {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
+  // Real snapshot ids are greater than the special values in `SNAPSHOT`.
   if (snapshot !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
     throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];
@@ -301,6 +308,7 @@ function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSn
     encodeCloseReadSnapshot(id, shard.group, 0),
     FRAME.closeReadSnapshot,
     shard.group,
+    // The timeout in milliseconds.
     1,
     ignoreResponse(FRAME.readSnapshotClosed),
   );

@@ -4,8 +4,8 @@ const KEYS_MAX = 4_096;
 const KEY_BYTES_MAX = 256;
 
 /**
- * Caches the key versions that recent cross-shard getMany calls returned. A later call uses them in place of the first
- * read of its double collect.
+ * Caches the key versions that recent cross-shard getMany calls returned. Such a call reads its keys twice and compares
+ * the versions (see cross-shard-reader.ts); cached versions replace the first of these reads.
  */
 export class VersionCache {
   readonly #versions = new Map<string, number>();

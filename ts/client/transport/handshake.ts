@@ -1,4 +1,5 @@
-// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response.
+// The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response. Failures use the close code
+// 1002, "protocol error".
 import { createHash } from 'node:crypto';
 import { WebSocketProtocolError } from './message-reader.js';
 

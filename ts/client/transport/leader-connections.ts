@@ -1,7 +1,8 @@
-// Direct connections to the leaders of the shards in use, in addition to the client's main connection.
+// Direct connections to the leaders of the shards in use, in addition to the client's main connection. The main
+// connection (network-transport.ts) goes to the leader of the meta group, the Raft group that stores cluster metadata.
 //
-// They are only an optimization. Every node forwards requests, so a request without a leader connection uses the main
-// one.
+// Direct connections are only an optimization. Every node forwards requests, so a request without a leader connection
+// uses the main one.
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
@@ -51,7 +52,7 @@ export class LeaderConnections {
   }
 
   /**
-   * Sends a write, watch or point read directly to its shard's leader. Requests that may use a read snapshot must use
+   * Sends a write, watch or point read directly to its shard's leader. Requests that may read from a snapshot must use
    * the main connection, whose node holds the snapshot.
    *
    * @param mainNodeId - The id of the node at the other end of the main connection.
@@ -179,6 +180,7 @@ class LeaderConnection {
         socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
       return;
     }
+    // The first byte of a frame is its kind.
     const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
     const isLeader = code !== 'ERAFT_NOT_LEADER';
     this.#deliver(frame, isLeader);

@@ -13,7 +13,10 @@ const INITIAL_BYTES = 64 * 1024;
 const RETAINED_BYTES_MAX = 4 * INITIAL_BYTES;
 const EMPTY = Buffer.alloc(0);
 
-/** The server violated the WebSocket protocol. `code` is the status code for the close frame. */
+/**
+ * The server violated the WebSocket protocol. `code` is the status code for the close frame: 1002 for a protocol error,
+ * 1007 for invalid UTF-8, or 1009 for a message that is too large.
+ */
 export class WebSocketProtocolError extends Error {
   readonly code: number;
 
@@ -119,6 +122,7 @@ export class MessageReader {
     this.#opcode = first & 0x0f;
     this.#headerBytes = 2;
     let length = second;
+    // 126 and 127 mean that a 16-bit or 64-bit length follows.
     if (second === 126) {
       if (available < 4) return 4;
       this.#headerBytes = 4;
@@ -190,6 +194,7 @@ export class MessageReader {
 function parseCloseCode(payload: Buffer): number | undefined {
   if (payload.length === 0) return undefined;
   const code = payload.length < 2 ? 0 : payload.readUInt16BE(0);
+  // RFC 6455, section 7.4: 1004 to 1006 must never be sent, and 3000 to 4999 are for libraries and applications.
   const isStandardCode = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;
   if (!isStandardCode && !(code >= 3000 && code <= 4999))
     throw new WebSocketProtocolError(1002, 'received a close frame with an invalid code');

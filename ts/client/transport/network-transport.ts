@@ -1,6 +1,7 @@
-// The network transport. It keeps one main WebSocket: to the meta group's leader if that is known, and otherwise to any
-// node. Additional connections go directly to shard leaders (leader-connections.ts). Every node forwards requests, so a leader
-// that the client cannot reach costs only an extra hop.
+// The network transport. It keeps one main WebSocket: to the leader if that is known, and otherwise to any node. Here,
+// "the leader" is that of the meta group, the Raft group that stores the cluster's metadata. Additional connections go
+// directly to shard leaders (leader-connections.ts). Every node forwards requests, so a leader that the client cannot
+// reach costs only an extra hop.
 //
 // A *round* is one attempt to connect to each known endpoint.
 //
@@ -58,7 +59,7 @@ export interface ConnectionListener {
 const STABLE_CONNECTION_MS = 1_000;
 
 /**
- * How long to stay with a node that has no leader; jitter up to doubles it. An election normally finishes in this time,
+ * How long to stay with a node that has no leader; jitter can double it. An election normally finishes in this time,
  * but a partitioned node never learns the result.
  */
 const LEADERLESS_MS = 1_500;
@@ -91,8 +92,10 @@ export class NetworkTransport implements ClientTransport {
   #cluster: string;
   /** The configured endpoints, followed by the discovered ones. */
   #endpoints: readonly string[];
+  /** The main connection. Undefined while disconnected. */
   #current: NodeSocket | undefined;
   readonly #leaderConnections: LeaderConnections;
+  /** The socket that becomes the main connection if its handshake succeeds. */
   #dialling: NodeSocket | undefined;
   #leader: Leader | undefined;
   /**

@@ -76,6 +76,7 @@ export class NodeSocket {
   #welcome: Welcome | undefined;
   #isClosed = false;
   #timer: Timer | undefined;
+  /** True if anything has arrived since the last liveness check. */
   #hasReceived = false;
   #isPingPending = false;
 

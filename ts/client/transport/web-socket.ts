@@ -278,7 +278,10 @@ export class WebSocketClient implements MessageSink {
   }
 }
 
-/** Writes a frame header at `start`, and returns the offset after it. */
+/**
+ * Writes a frame header at `start`, and returns the offset after it. A length byte of 126 or 127 means that a 16-bit or
+ * 64-bit length follows.
+ */
 function writeHeader(out: Uint8Array, start: number, opcode: number, bytes: number): number {
   let offset = start;
   out[offset++] = FINAL | opcode;

@@ -1,4 +1,5 @@
-// Requests to a shard's change log. Both watches and locks use them.
+// Requests to a shard's change log, the list of its recent changes that every replica keeps. Watches read their events
+// from it, and lock waiters learn from it that a lock is available.
 import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -42,8 +43,8 @@ export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUns
 }
 
 /**
- * The result of a lock or watch command: its numeric result, and the end of the shard's change log if the command
- * returns it.
+ * The result of a lock or watch command. `number` is its numeric result, such as a fencing token. If the command
+ * returns `logEnd`, it holds the position at the end of the shard's change log and, in `end`, the shard's end key.
  */
 export interface CommandResult {
   readonly number: number;

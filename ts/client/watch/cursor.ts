@@ -1,9 +1,11 @@
-// Watch cursors. A cursor holds one position in the change log of each shard that the watch covers.
+// Watch cursors. A cursor holds one position in the change log (the list of recent changes) of each shard that the
+// watch covers.
 //
-// In the text form, the fields after `end` are repeated for each shard, and keys are in base64url:
+// The text form starts with the cluster id and the end key of the watched range. One `ShardCursor` follows for each
+// shard. Keys are in base64url:
 //
 // ```text
-// cluster ~ end ~ group . position . first . unsent ~ …
+// cluster ~ end ~ group . position . first . nextUnsentKey ~ …
 // ```
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { UINT32_MAX } from '../../base/limits.js';

@@ -1,4 +1,5 @@
-// Long-polls the change logs of all shards that overlap a watched range.
+// Long-polls the change logs of all shards that overlap a watched range. A change log lists the recent changes of one
+// shard, and a *shard cursor* is the watch's position in it.
 //
 // SAFETY: every change is delivered once, and the changes of one key are delivered in order.
 // Claim:   this holds whichever replicas respond, and whichever messages are lost.
@@ -24,7 +25,7 @@ import {
 } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
-/** How long a request waits for a change. Jitter up to doubles it. */
+/** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;
 /**
  * The timeout for a watch that has just started. A node expires long polls only once per second, so it must be longer
@@ -32,7 +33,7 @@ const POLL_TIMEOUT_MS = 10_000;
  */
 const POLL_TIMEOUT_MS_MIN = 2_000;
 const RETRY_DELAY_MS = 10;
-/** The page size budget, which is divided among the shards of a watch; and the minimum for one shard. */
+/** The page size budget, which is divided among the shards of a watch. Each gets at least `PAGE_BYTES_MIN`. */
 const TOTAL_PAGE_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
 const EMPTY = new Uint8Array(0);
@@ -44,8 +45,8 @@ export interface WatchStep {
 }
 
 /**
- * Returns cursors at the current end of the change logs. In the shards that the client knows of, writes that are called
- * later are ordered after these positions.
+ * Returns cursors at the current end of the change logs. In each shard that is in the client's shard map, the watch
+ * then sees every write that this client submits after this call.
  */
 export async function startCursors(
   deps: WatchDeps,
@@ -152,6 +153,10 @@ function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage)
   );
 }
 
+/**
+ * Returns the cursor after a page, or two cursors if the page ends with a split. In a split change, `key` is the split
+ * key and `revision` holds the id of the new group.
+ */
 function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, changes }: ChangePage): ShardCursor[] {
   const advanced = { ...shardCursor, position: nextPosition, nextUnsentKey };
   const last = changes.at(-1);

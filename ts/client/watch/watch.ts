@@ -1,5 +1,5 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
-// cancellation.
+// cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
 import { assertBytes, byteLength } from '../../base/bytes.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
@@ -24,7 +24,7 @@ interface WatchPlan {
   readonly signal: AbortSignal | undefined;
 }
 
-type StartedWatch = readonly [plan: WatchPlan, trails: readonly ShardCursor[]];
+type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCursor[]];
 
 /**
  * Fixes the watch's start position immediately, but does not poll until the watch is iterated. Errors are thrown by the

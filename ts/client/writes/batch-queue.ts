@@ -1,5 +1,6 @@
-// Batches of writes that have not been sent yet, and the per-group queue in which they wait while the send window is
-// full or the transport is down.
+// Batches of writes that have not been sent yet, and the per-group queue in which they wait while too many bytes are in
+// flight or the transport is down. Each API call is encoded as one or more commands. A batch stores the fixed-size
+// headers of all commands first, followed by their keys and values (the *data*).
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   allocateWriteFrame,
@@ -62,8 +63,8 @@ export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): Unbat
 }
 
 /**
- * The calls and encoded commands of one batch, independent of any session. The commands are in a scratch buffer while
- * the batch is open, and in a frame once it is sealed.
+ * The calls and encoded commands of one batch, before a write session (session.ts) gives it a sequence number. The
+ * commands are in a scratch buffer while the batch is open, and in a frame once it is sealed.
  */
 export class QueuedBatch implements WriteLocation {
   readonly #queue: WriteQueue;
@@ -88,7 +89,9 @@ export class QueuedBatch implements WriteLocation {
     return this.#queue.lastError();
   }
 
-  /** Withdrawing a queued write is safe, because no copy of it can be applied. */
+  /**
+   * Removes a call from the batch. A queued write is known to be not applied, even if it was sent before and requeued.
+   */
   withdraw(call: WriteCall): Outcome {
     this.#queue.uncountCall(call);
     return 'not-applied';
@@ -274,7 +277,7 @@ export class WriteQueue {
   }
 }
 
-/** Returns the lowest `order` among the calls that may still be applied, or Infinity if there are none. */
+/** Returns the lowest `WriteCall.order` among the calls that may still be applied, or Infinity if there are none. */
 export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
   let first = Number.POSITIVE_INFINITY;
   for (const { calls } of batches)

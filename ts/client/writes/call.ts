@@ -17,7 +17,7 @@ export interface WriteLocation {
 
 /** Decodes the result of one kind of write. */
 export interface ResultDecoder {
-  /** True for a put or delete that returns only its revision, and so needs no result in the response. */
+  /** True for a blind write: a put or delete that returns only its revision, and so needs no result in the response. */
   readonly isBlind: boolean;
   /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: RangeDeletion;
@@ -39,7 +39,9 @@ export class WriteCall extends Call {
   location: WriteLocation | undefined;
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
-  /** True if the write was rejected because of a long-held transaction lock. */
+  /**
+   * True if the write was rejected because a cross-shard transaction has kept one of its keys locked for a long time.
+   */
   isBlocked = false;
   /** This field and the next three locate the call's command headers and data within its batch. */
   firstHeader = 0;
@@ -62,13 +64,14 @@ export class WriteCall extends Call {
     this.keys = keys;
   }
 
-  /** True if the call is pending, or is settled but belongs to a batch that is still in doubt. */
+  /** True if the call is pending, or if it was rejected early but its batch was sent and may still be applied. */
   get mayStillApply(): boolean {
     return !this.isSettled || this.location?.isInDoubt === true;
   }
 
   withdraw(): Outcome {
     const outcome = this.location?.withdraw(this) ?? 'not-applied';
+    // A deleteRange that has deleted keys in an earlier shard is already partially applied.
     return (this.decoder.deletion?.count ?? 0) > 0 ? 'unknown' : outcome;
   }
 
@@ -129,7 +132,7 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
   if (status === COMMAND_STATUS.retryLater) {
     throw new EraftError(
       'ERAFT_OVERLOADED',
-      `${operation} was not applied because other commands used up the cost budget of its log entry; retry the call`,
+      `${operation} was not applied because earlier commands in the same log entry used up its work limit; retry the call`,
     );
   }
   skipConditions(result);
@@ -223,6 +226,7 @@ export const TRANSACT_DECODER: ResultDecoder = {
     let decodeError: EraftError | undefined;
     for (let remaining = result.conditionCount; remaining > 0; remaining--) {
       result.next();
+      // In the result of a failed condition, this field holds the index of the condition.
       const index = result.conditionCount;
       isOmitted ||= result.isValueOmitted;
       try {

@@ -1,6 +1,7 @@
 // Routes cross-shard writes, and keeps them ordered with all other writes to the same keys.
 //
-// A cross-shard write is sent whole to its coordinator shard. A shard can therefore have these write pipelines:
+// A cross-shard write is sent whole to one of its shards, the *coordinator*, which locks the keys in the other shards
+// and runs a two-phase commit. Writes are sent through pipelines (pipeline.ts), of which a shard can have four kinds:
 //
 // - The *plain* pipeline carries ordinary single-shard writes.
 // - The *cross-shard* pipeline carries the writes that the shard coordinates.
@@ -26,12 +27,13 @@ import type { WriteCall } from './call.js';
 import type { WritePipeline } from './pipeline.js';
 
 /**
- * After a shard has blocked a cross-shard pipeline, all writes that involve it use it as their coordinator for this
- * long. They then delay only each other.
+ * A shard whose keys a coordinator could not lock is *isolated* for this long: it becomes the coordinator of all
+ * cross-shard writes that involve it. These writes then delay only each other.
  */
 const ISOLATION_MS = 10_000;
 
 const { put, append, increment, transact, touch, redis } = COMMAND;
+/** The kinds of commands that a coordinator can execute on keys of other shards. */
 const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([
   put,
   append,
@@ -47,8 +49,8 @@ export interface Footprint {
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
   /**
-   * The default coordinator. All clients choose it in the same way, so that writes to the same keys reach one
-   * coordinator and share its transaction locks.
+   * The default coordinator: for a transaction the shard with the highest id, and otherwise the shard of the first key.
+   * All clients choose alike, so writes to the same keys reach one coordinator and share its transaction locks.
    */
   readonly coordinator: Shard;
 }
@@ -107,7 +109,7 @@ export class CrossShardWrites {
   readonly #isolatedUntil = new Map<number, number>();
 
   constructor(createPipeline: (shard: Shard) => WritePipeline) {
-    // A coordinator stays valid after it splits, so disable the stale-route check.
+    // A coordinator stays valid after it splits. A `neighbor` of 0 stops nodes from rejecting requests after a split.
     const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbour: 0 });
     this.#crossShardPipelines = new PipelinePool(createForCoordinator);
     this.#blockedPipelines = new PipelinePool(createForCoordinator);
@@ -125,7 +127,7 @@ export class CrossShardWrites {
   /**
    * Chooses how to send a write without reordering it.
    *
-   * @returns A cross-shard or blocked pipeline; 'plain' for the shard's plain pipeline; 'alone' for a new detached
+   * @returns A cross-shard or blocked pipeline; 'plain' for the shard's plain pipeline; 'detached' for a new detached
    *   pipeline; or 'wait' if earlier writes must finish first.
    */
   chooseRoute(
@@ -133,7 +135,7 @@ export class CrossShardWrites {
     commands: readonly Command[],
     { hashes, shards, coordinator }: Footprint,
     now: number,
-  ): WritePipeline | 'plain' | 'alone' | 'wait' {
+  ): WritePipeline | 'plain' | 'detached' | 'wait' {
     const kind = commands[0]?.kind ?? 0;
     const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
     if (this.#conflictsWithDeletion(hasKeyIn)) return 'wait';
@@ -147,7 +149,7 @@ export class CrossShardWrites {
       const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
       return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
     }
-    if (call.isBlocked) return pipeline === undefined ? 'alone' : 'wait';
+    if (call.isBlocked) return pipeline === undefined ? 'detached' : 'wait';
     if (pipeline === undefined)
       return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
     if (
@@ -158,7 +160,7 @@ export class CrossShardWrites {
     return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? pipeline : 'wait';
   }
 
-  /** Returns true if `conflicts` holds for the range of a waiting or detached deletion. */
+  /** Returns true if `isConflicting` holds for the range of a waiting or detached deletion. */
   #conflictsWithDeletion(conflicts: (range: Range) => boolean): boolean {
     for (const range of this.#detachedDeletions.values()) if (conflicts(range)) return true;
     return this.#waitingRanges.some(conflicts);
@@ -182,9 +184,9 @@ export class CrossShardWrites {
   }
 
   /**
-   * Returns true if a single-shard write may join the pipeline of a pending cross-shard write to its key. It may not
-   * follow only other single-shard writes there, or the key would never return to the plain pipeline. Appends are
-   * excluded, because their whole value would be copied to the coordinator.
+   * Returns true if a single-shard write may be queued in the cross-shard pipeline that holds earlier writes to its
+   * key. One of those must be a pending cross-shard write; otherwise a busy key would never return to the plain
+   * pipeline. Appends are excluded, because their whole value would be copied to the coordinator.
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
     const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
@@ -252,8 +254,8 @@ export class CrossShardWrites {
   }
 
   /**
-   * Returns true if a deletion of `range` must wait for earlier writes. Only the hashes of their keys are known, so the
-   * check uses their shards.
+   * Returns true if a deleteRange call must wait for writes that were called before it. Only the hashes of their keys
+   * are known, so the check uses their shards.
    */
   blocksDeletion(part: Range, order: number): boolean {
     const conflicts = (range: Range): boolean => overlaps(range, part);
@@ -277,8 +279,8 @@ export class CrossShardWrites {
   }
 
   /**
-   * Stops tracking writes that a pipeline has returned, and isolates `group` unless it is 0 (see
-   * `PipelineOwner.onBlocked`). Returns the writes without their cross-shard flag.
+   * Stops tracking writes that a pipeline has returned, and isolates `blockingGroup` unless it is 0 (see
+   * `ISOLATION_MS`). Returns the writes without their cross-shard flag.
    */
   untrack(writes: readonly UnbatchedWrite[], group: number, now: number): UnbatchedWrite[] {
     const calls = new Set(writes.map(({ call }) => call));

@@ -66,6 +66,7 @@ export class WriteEncoder {
   #encodeOne(scratch: CommandBuffer, command: Command): void {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
+    // The value of a deleteRange is its end key, and that of a Redis command holds its arguments.
     const valueMax =
       kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
     // Reject oversized input before copying it. A string's UTF-8 size is never less than its length.

@@ -1,5 +1,7 @@
 // Batches the writes for one Raft group, sends them within a session, retries them and distributes the results.
 //
+// A *session* numbers its batches, so that a retried batch is applied once (session.ts).
+//
 // A *copy* is one transmission of a batch. A batch is *in doubt* if a copy may have reached the log without a response
 // arriving. A session is *retired* when it receives no new batches.
 //
@@ -52,14 +54,15 @@ export interface PipelineOwner {
   /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void;
   /**
-   * Returns writes to the router because a transaction lock blocks them. None of them was or will be applied.
+   * Returns writes to the router because a cross-shard transaction has locked some of their keys, or because they must
+   * wait for earlier writes. None of them was or will be applied.
    *
-   * @param group - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
+   * @param blockingGroup - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
    */
   onBlocked(group: number, writes: readonly UnbatchedWrite[]): void;
   /**
-   * Asks the router to detach a pipeline, because a transaction lock blocks one of its batches in doubt, possibly for a
-   * long time.
+   * Asks the router to stop sending new writes to a pipeline, because a transaction lock blocks one of its batches in
+   * doubt, possibly for a long time.
    *
    * @param unfinished - All writes in the pipeline's sessions that may still be applied.
    */
@@ -198,8 +201,8 @@ export class WritePipeline implements BatchOwner {
     this.#quota.acquire(batch.frame.length);
     const { deadline } = batch;
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
-    // Only the log can decide the outcome of a batch in doubt, so disable the stale-route check that could reject it
-    // earlier.
+    // Only the log can decide the outcome of a batch in doubt. A `neighbor` of 0 stops nodes from rejecting it before
+    // it reaches the log if the shard has split.
     const neighbour = batch.maybeProposed ? 0 : batch.shard.neighbour;
     channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbour);
   }
@@ -270,7 +273,7 @@ export class WritePipeline implements BatchOwner {
       this.#onSequenceGap(batch);
       return;
     }
-    if (error.code === 'ERAFT_NOT_HERE' && batch.certainlyNotProposed) {
+    if (error.code === 'ERAFT_WRONG_SHARD' && batch.certainlyNotProposed) {
       this.#onStaleRoute(batch);
       return;
     }
@@ -278,16 +281,16 @@ export class WritePipeline implements BatchOwner {
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
       this.#window.onCongestion(batch.sentAt, this.#deps.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
-    // No retry can reach the log to learn the outcome.
+    // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
     if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED')
       this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
     else this.#retryLater(error);
-    // Drop a blocked batch that has no waiting callers. Otherwise it could delay later batches for as long as a shard
-    // is unavailable.
-    const isStuck = error.code === 'ERAFT_KEY_LENT' || error.code === 'ERAFT_UNAVAILABLE';
+    // Give up on a blocked batch that has no waiting callers. Otherwise it could delay later batches for as long as a
+    // shard is unavailable.
+    const isStuck = error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE';
     if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !batch.isAwaited) {
       this.#requeueFrom(batch);
       this.#deps.turn.scheduleEnd();
@@ -295,7 +298,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
-    batch.onRejected(new EraftError('ERAFT_KEY_LENT', 'some of the keys are locked by a cross-shard transaction'));
+    batch.onRejected(new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction'));
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch, result)) this.#onBlocked(batch, 0);
@@ -395,12 +398,13 @@ export class WritePipeline implements BatchOwner {
   #register(): void {
     if (this.#isRegistering) return;
     this.#isRegistering = true;
+    // The registration counts as one frame in flight, with no bytes.
     this.#quota.acquire(0);
     const { shard } = this;
     registerSession(this.#deps, shard, (outcome) => {
       this.#isRegistering = false;
       this.#quota.release(0);
-      if (outcome === 'not-here') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
+      if (outcome === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
       else if (outcome instanceof WriteSession) {
         this.#sessions.current = outcome;
         this.#onProgress();

@@ -34,6 +34,7 @@ export class RangeDeletion {
       kind: COMMAND.deleteRange,
       flags: this.reverse && isLimited ? COMMAND_FLAG.fromEnd : 0,
       parts: 0,
+      // The key and the value hold the bounds of the range. A `number` of -1 means no limit.
       key: first,
       value: end,
       number: isLimited ? this.#limitLeft : -1,

@@ -1,4 +1,5 @@
-// Registers a write session with one Raft group.
+// Registers a write session with one Raft group. A session numbers a client's batches, so that a retried batch is
+// applied only once (see session.ts).
 import { EraftError } from '../../base/errors.js';
 import { encodeRegisterFrame, generateSessionSecret } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
@@ -12,9 +13,10 @@ import { WriteSession } from './session.js';
 const TIMEOUT_MS_MIN = 1_000;
 
 /**
- * The result of a registration. If a session was created despite an error, it is never used and is eventually evicted.
+ * The result of a registration: the session, an error, or a string if the shard has split or the connection was lost.
+ * If a session was created despite an error, it is never used and is eventually evicted.
  */
-export type RegistrationResult = WriteSession | EraftError | 'not-here' | 'lost';
+export type RegistrationResult = WriteSession | EraftError | 'wrong-shard' | 'lost';
 
 export function registerSession(
   deps: PipelineDeps,
@@ -27,13 +29,13 @@ export function registerSession(
     responseKind: FRAME.writeReply,
     onResponse(body) {
       const { status, firstRevision } = new ResultReader(body);
-      if (status === BATCH_STATUS.wrongShard) callback('not-here');
+      if (status === BATCH_STATUS.wrongShard) callback('wrong-shard');
       else if (status !== BATCH_STATUS.applied || firstRevision === 0)
         throw malformed('registration response without a session id');
       else callback(new WriteSession(firstRevision, secret));
     },
     onRejected(error) {
-      if (error.code === 'ERAFT_NOT_HERE') callback('not-here');
+      if (error.code === 'ERAFT_WRONG_SHARD') callback('wrong-shard');
       else callback(error.code === 'ERAFT_TIMEOUT' ? registrationTimeoutError(shard, error) : error);
     },
     onLost: () => callback('lost'),

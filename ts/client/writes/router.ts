@@ -1,11 +1,12 @@
-// Routes each write to the Raft group that has its keys. Cross-shard writes and the kinds of pipelines are described in
-// cross-shard.ts.
+// Routes each write to a pipeline (pipeline.ts) of the Raft group that has its keys. A shard's *plain* pipeline carries
+// its ordinary writes, and a *detached* pipeline accepts no new ones; cross-shard.ts describes all kinds. A write that
+// could overtake an earlier write to the same key waits in the router.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
 //          received a response.
-// Why:     a range has one plain pipeline at a time. When a new shard map splits the range, or its group reports a
-//          stale route, the pipeline drains: later writes to the whole old range wait until everything sent through it
+// Why:     a range has one plain pipeline at a time. When a new shard map or the group itself reports that the range
+//          has split, the pipeline drains: later writes to the whole old range wait until everything sent through it
 //          has received a response. Writes that it returns as definitely not applied are routed first. Likewise, a
 //          deleteRange that spans shards holds back later writes to the shards that it has not reached.
 // Assumes: shards only split. ERAFT_WRONG_SHARD is final, and is returned only for a batch that did not consume its
@@ -42,7 +43,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   readonly #limits: WriteLimits;
   readonly #pipelines: PipelinePool<WritePipeline>;
   readonly #crossShard: CrossShardWrites;
-  /** Caches `earliestUnfinishedOrder` of the plain pipelines for the current turn, by group. */
+  /** Caches `earliestUnfinishedOrder` of the plain pipelines until the next flush, by group. */
   readonly #earliestPlainOrder = new Map<number, number>();
   readonly #waiting: WaitingWrites;
   /** The pipelines whose shard has split. Later writes to their old range wait until they have drained. */
@@ -51,6 +52,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   readonly #deletions = new Map<WriteCall, RangeDeletion>();
   /** True if a waiting write may have become routable. */
   #shouldReroute = false;
+  /** The `WriteCall.order` of the latest write. */
   #lastOrder = 0;
   readonly #canSend = (): boolean => this.#deps.channel.isUp && !this.inflight.isFull;
 
@@ -131,7 +133,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
       this.#crossShard.trackWaiting(footprint);
       return false;
     }
-    if (route === 'alone') this.#enqueueDetached(call, commands, footprint);
+    if (route === 'detached') this.#enqueueDetached(call, commands, footprint);
     else {
       route.stallDetector.admit(route, now, isQueueHalfFull);
       this.#crossShard.enqueue(route, call, commands, footprint);
@@ -140,8 +142,8 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   }
 
   /**
-   * Gives a write its own detached pipeline. Used for a write that a transaction lock blocks and that cannot use a
-   * blocked pipeline, such as a deleteRange.
+   * Gives a write its own detached pipeline. Used if a transaction lock blocks a write that no coordinator can execute,
+   * such as a deleteRange.
    */
   #enqueueDetached(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
     const pipeline = this.#pipelines.createExtra(footprint.coordinator);
@@ -150,6 +152,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     this.#crossShard.trackDetached(pipeline, call, footprint);
   }
 
+  /** Returns true if an earlier write to the shard is unfinished in its plain pipeline, or a barrier applies. */
   #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
     const earliest =
       this.#earliestPlainOrder.get(shard.group) ??
@@ -168,8 +171,8 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   }
 
   /**
-   * Returns true if a draining pipeline or a multi-shard deletion may hold back writes. This is rare, and the check is
-   * cheap because every write runs it.
+   * Returns true if there is a *barrier*: a draining pipeline or a multi-shard deletion that may hold back writes.
+   * Barriers are rare. Every write runs this check, so it must be cheap.
    */
   #hasBarriers(): boolean {
     return this.#draining.size > 0 || this.#deletions.size > 0;
@@ -183,7 +186,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     return false;
   }
 
-  /** Sends the queued writes. Called at the end of a turn. */
+  /** Sends the queued writes. Called at the end of an event-loop turn. */
   flush(): void {
     if (this.#earliestPlainOrder.size > 0) this.#earliestPlainOrder.clear();
     this.#crossShard.prune();

@@ -1,5 +1,6 @@
 // Write sessions. A session numbers its batches, so that a batch is applied once however often it is sent (Raft thesis,
-// §6.3).
+// §6.3). A *copy* is one transmission of a batch. A batch is *in doubt* while a copy may have reached the log without a
+// response arriving. pipeline.ts sends the batches and handles their responses.
 import type { EraftError, Outcome } from '../../base/errors.js';
 import type { SessionCredentials } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
@@ -56,6 +57,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
     return !this.isInFlight && !this.maybeProposed;
   }
 
+  /** Conservatively true for as long as the batch is in its session. */
   get isInDoubt(): boolean {
     return !this.hasLeftSession;
   }

@@ -30,6 +30,7 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
   return toResubmit;
 }
 
+/** Settles a call whose response has no results. This is expected only for writes that return just their revision. */
 function settleBlind(call: WriteCall, revision: number, pending: PendingCalls): void {
   if (call.decoder.isBlind) {
     if (pending.settle(call)) call.resolve({ revision });
@@ -79,6 +80,7 @@ export function settleWithoutStoredResults(batch: SessionBatch, result: ResultRe
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
     if (call === undefined || call.isSettled) continue;
+    // Zero means that the revision is no longer known either.
     const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
     if (call.decoder.isBlind && revision > 0) {
       if (pending.settle(call)) call.resolve({ revision });

@@ -1,4 +1,5 @@
-// The protocol between the processes that share a directory. It carries client frames and JSON control messages.
+// The protocol between the processes that share a data directory: the *owner*, which runs the node, and its clients. It
+// carries the frames of the client protocol and JSON control messages.
 //
 // ```text
 // | length u32 | client frame (its first byte is never 0) |
@@ -22,13 +23,13 @@ export type IpcMessage =
    * Sent by the owner on connect and after each change. `versions` is the range of client protocol versions that it
    * supports.
    */
-  | { readonly kind: 'news'; readonly status: OwnerStatus; readonly versions: readonly [min: number, max: number] }
+  | { readonly kind: 'status'; readonly status: OwnerStatus; readonly versions: readonly [min: number, max: number] }
   /** The owner's last message: the node has failed or rejected this client, and the client must not take over. */
-  | { readonly kind: 'end'; readonly error: SerializedError }
+  | { readonly kind: 'failed'; readonly error: SerializedError }
   /** Sent to the owner, which responds with the metrics or with an error. */
-  | { readonly kind: 'measure' }
+  | { readonly kind: 'getMetrics' }
   | { readonly kind: 'metrics'; readonly metrics: MetricsSnapshot }
-  | { readonly kind: 'refused'; readonly error: SerializedError };
+  | { readonly kind: 'metricsError'; readonly error: SerializedError };
 
 export interface SerializedError {
   readonly code: ErrorCode;

@@ -1,4 +1,5 @@
-// The owner of a shared directory. It serves the requests of the IPC clients, and sends them the node's status.
+// The owner of a data directory that several processes share. The owner holds the directory's lock and runs the node.
+// It serves the requests of the other processes, its *IPC clients*, and sends them the node's status.
 import type { Socket } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
@@ -14,8 +15,8 @@ import { IpcChannel, type IpcMessage, type OwnerStatus, type SerializedError } f
 import { listenOnSocketFile } from './socket-file.js';
 
 /**
- * Limits on a client's unread responses. Above the first its requests are paused, and above the second it is
- * disconnected.
+ * Limits on the responses that a client has not read yet. Above `PAUSE_BYTES` its requests are paused, and above
+ * `UNREAD_BYTES_MAX` it is disconnected.
  */
 const PAUSE_BYTES = 4 * MiB;
 const UNREAD_BYTES_MAX = 64 * MiB;
@@ -42,7 +43,7 @@ export class DirectoryOwner {
     });
     node.events.on('failed', (error) => {
       broadcastStatus();
-      this.#broadcast({ kind: 'end', error: serializeError(error) });
+      this.#broadcast({ kind: 'failed', error: serializeError(error) });
     });
     node.service.onLeaderReachability(broadcastStatus);
     node.service.whenFormed(broadcastStatus);
@@ -85,11 +86,11 @@ export class DirectoryOwner {
       term: this.#term,
       isReady: canReachLeader && clusterId !== '',
     };
-    return { kind: 'news', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
+    return { kind: 'status', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }
 
   #broadcast(controlMessage: IpcMessage): void {
-    if (this.#lastMessage.kind === 'end' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
+    if (this.#lastMessage.kind === 'failed' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
     this.#lastMessage = controlMessage;
     for (const connection of this.#connections) connection.sendControl(controlMessage);
     if (this.#stopListening !== undefined) this.#onMessage(controlMessage);
@@ -119,9 +120,9 @@ class IpcConnection implements Requester {
       socket.resume();
       if (this.alive) node.service.resumeReads();
     });
-    const caller = node.service.access.authenticate({ protocol: 'shared', socket: {} });
+    const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
-      this.sendControl({ kind: 'end', error: serializeError(caller) });
+      this.sendControl({ kind: 'failed', error: serializeError(caller) });
       socket.end();
     } else this.#caller = caller;
   }
@@ -154,10 +155,10 @@ class IpcConnection implements Requester {
   }
 
   #onControlMessage(controlMessage: IpcMessage): void {
-    if (controlMessage.kind !== 'measure' || this.#caller === undefined) return;
+    if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
     if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
-    else this.sendControl({ kind: 'refused', error: serializeError(rejection) });
+    else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });
   }
 }
 

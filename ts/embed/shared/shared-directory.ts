@@ -37,14 +37,17 @@ import { startWarmUp } from './warm-up.js';
  * flushed.
  */
 export const SHARED_STORAGE_DEFAULTS = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
-/** Also smaller, because a flush covers only the entries that were already applied to RocksDB. */
+/**
+ * A smaller default for the same reason: entries that are not yet applied to RocksDB must be reapplied after a takeover
+ * too.
+ */
 export const SHARED_LIMIT_DEFAULTS = { applyLagBytesMax: 256 * KiB };
 
 /** How long `open` waits by default for an owner that is still recovering. */
 const OPEN_TIMEOUT_MS = 30_000;
 /** The delay between connection attempts is a twentieth of the elapsed time, clamped to this range. */
 const RETRY_DELAY_MS = { min: 4, max: 250 };
-/** How long to retry a port conflict. An exiting owner may release the lock before its ports. */
+/** How long to retry if a port is in use. An exiting owner may release the lock before its ports. */
 const PORT_RELEASE_MS = 1_000;
 
 const clock = systemClock({ keepAlive: false });
@@ -52,6 +55,7 @@ const clock = systemClock({ keepAlive: false });
 export class SharedDirectory implements NodeHandle {
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
+  /** The owner's latest status. `nodeId` is 0 until the first one arrives. */
   state: OwnerStatus = {
     nodeId: 0,
     clusterId: '',
@@ -116,7 +120,7 @@ export class SharedDirectory implements NodeHandle {
 
   async metrics(): Promise<MetricsSnapshot> {
     if (this.node !== undefined) return this.node.metrics();
-    if (this.#metricsRequest === undefined) this.#ipcClient?.channel.sendControl({ kind: 'measure' });
+    if (this.#metricsRequest === undefined) this.#ipcClient?.channel.sendControl({ kind: 'getMetrics' });
     this.#metricsRequest ??= {};
     const request = this.#metricsRequest;
     await this.#waitFor(() => request.result !== undefined, this.#timeoutMs);
@@ -132,8 +136,8 @@ export class SharedDirectory implements NodeHandle {
   }
 
   /**
-   * Waits at most `timeoutMs` for another owner. If this process has the lock, waits for its own recovery without a
-   * limit.
+   * If another process has the lock, waits at most `timeoutMs` for it to respond. If this process has the lock, waits
+   * for its own recovery without a limit.
    */
   async #waitUntilOpen(timeoutMs: number): Promise<void> {
     if (await this.#waitFor(() => this.#isConnected, timeoutMs)) return;
@@ -162,8 +166,9 @@ export class SharedDirectory implements NodeHandle {
       if (await this.#runAsIpcClient()) {
         startedAt = clock.now();
         nextLockAttemptAt = startedAt;
-      } else
-        await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
+      }
+      // Sleep, but stop early if the store closes or fails.
+      else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
     }
   }
 
@@ -199,7 +204,7 @@ export class SharedDirectory implements NodeHandle {
     const ipcClient = await connectToSocketFile(this.#options.dir, (socket) => {
       this.#ipcClient = new IpcClient(socket, (message, service) => this.#onMessage(message, service));
       if (this.#endReason !== undefined) this.#ipcClient.channel.close();
-      else if (this.#metricsRequest !== undefined) this.#ipcClient.channel.sendControl({ kind: 'measure' });
+      else if (this.#metricsRequest !== undefined) this.#ipcClient.channel.sendControl({ kind: 'getMetrics' });
       return this.#ipcClient;
     });
     const ownerResponded = (await ipcClient?.closed) === true;
@@ -211,10 +216,10 @@ export class SharedDirectory implements NodeHandle {
 
   #onMessage(message: IpcMessage, service: FrameService): void {
     if (this.#endReason !== undefined) return;
-    if (message.kind === 'end') this.#fail(deserializeError(message.error));
+    if (message.kind === 'failed') this.#fail(deserializeError(message.error));
     else if (message.kind === 'metrics') this.#resolveMetrics(message.metrics);
-    else if (message.kind === 'refused') this.#resolveMetrics(deserializeError(message.error));
-    else if (message.kind === 'news') {
+    else if (message.kind === 'metricsError') this.#resolveMetrics(deserializeError(message.error));
+    else if (message.kind === 'status') {
       const ownerError = this.#validateOwner(message);
       if (ownerError === undefined) this.#applyStatus(message.status, service);
       else this.#fail(ownerError);
@@ -222,7 +227,7 @@ export class SharedDirectory implements NodeHandle {
     this.#notifyWaiters();
   }
 
-  #validateOwner({ status, versions: [min, max] }: IpcMessage & { kind: 'news' }): EraftError | undefined {
+  #validateOwner({ status, versions: [min, max] }: IpcMessage & { kind: 'status' }): EraftError | undefined {
     const { dir, id = status.nodeId } = this.#options;
     if (min > PROTOCOL_VERSION_MAX || max < PROTOCOL_VERSION_MIN)
       return new EraftError(
@@ -234,6 +239,7 @@ export class SharedDirectory implements NodeHandle {
         'ERAFT_DATA_MISMATCH',
         `${dir} belongs to node ${status.nodeId}, not ${id}; correct the id or dir option`,
       );
+    // An empty cluster id is not known yet, and so cannot conflict.
     if (this.state.clusterId === '' || [this.state.clusterId, ''].includes(status.clusterId)) return undefined;
     return new EraftError(
       'ERAFT_WRONG_CLUSTER',

@@ -1,5 +1,6 @@
-// JIT warm-up. A standby process periodically runs an in-memory node for a moment. Otherwise much of a takeover would
-// be spent compiling code that has never run, or that V8 has discarded as unused.
+// JIT warm-up for a data directory that several processes share. One process runs the node, and the others stand by to
+// take over. Each standby periodically runs an in-memory node for a moment. Otherwise much of a takeover would be spent
+// compiling code that has never run, or that V8 has discarded as unused.
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.js';
@@ -32,7 +33,7 @@ export async function warmUp(dir: string): Promise<void> {
   const memoryStorageId = randomUUID();
   try {
     await using node = await KvNode.open({
-      dir: join(dir, SOCKET_DIR, 'rehearsal'),
+      dir: join(dir, SOCKET_DIR, 'warm-up'),
       storage: { cacheBytes: MiB, memtableBytes: MiB },
       environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memoryStorageId }) },
     });

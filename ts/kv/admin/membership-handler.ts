@@ -17,7 +17,10 @@ import type { PlacementHandler } from './placement-handler.js';
 const DRAIN_POLL_MS = 100;
 const TIMEOUT_PREFIX = 'the membership change timed out';
 
-/** Handles requests to list or change the cluster's members. Runs on the meta group's leader. */
+/**
+ * Handles requests to list or change the cluster's members. Runs on the leader of the meta group, the Raft group whose
+ * members are the nodes of the cluster. A node is drained before it is removed: all its shards move to other nodes.
+ */
 export class MembershipHandler {
   readonly #context: KvContext;
   readonly #placement: PlacementHandler;
@@ -44,7 +47,8 @@ export class MembershipHandler {
       return false;
     }
     if (request.type === 'list' || request.type === 'lead') {
-      // Respond at the end of the turn, so that an in-process client that polls in a loop cannot starve the event loop.
+      // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
+      // event loop.
       this.#context.clock.endOfTurn(() => this.#reply(pending, multiRaft.membership.conf));
       return true;
     }
@@ -61,7 +65,7 @@ export class MembershipHandler {
     if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
-    pending.dispatchState = 'in-doubt';
+    pending.dispatchState = 'dispatched';
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     const finish = (outcome: EraftError | GroupConf): void => {
       if (EraftError.is(outcome)) this.#context.reject(pending, outcome);
@@ -70,15 +74,16 @@ export class MembershipHandler {
     const proposeChange = (): void => {
       const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
-      // The change may be queued for a long time behind a joining node. During that time the first split can place
-      // shards on the drained node, so the last argument checks again that the node is empty.
+      // The change may be queued for a long time behind a joining node. During that time the store may split into
+      // shards for the first time, and some may be placed on the drained node. So the last argument checks again that
+      // the node is empty.
       multiRaft.changes.request(
         membershipChange,
         isWanted,
         finish,
         () => !this.#removesNode(request) || !hostsShards(request.id),
       );
-      multiRaft.group.schedule();
+      multiRaft.metaGroup.schedule();
     };
     if (this.#removesNode(request)) {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
@@ -86,11 +91,12 @@ export class MembershipHandler {
         if (EraftError.is(outcome)) finish(outcome);
         else this.#context.clock.endOfTurn(() => this.#drainNode(request.id, isWanted, pending, proposeChange));
       });
-      multiRaft.group.schedule();
+      multiRaft.metaGroup.schedule();
     } else proposeChange();
     return true;
   }
 
+  /** Returns whether the change takes a current member out of the cluster. */
   #removesNode(request: MembershipChange): request is MembershipChange & { type: 'remove' | 'replace' } {
     const { members } = this.#context.multiRaft.membership.conf;
     return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
@@ -142,12 +148,12 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
       );
-    if (!multiRaft.group.transferLeadership(id))
+    if (!multiRaft.metaGroup.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    multiRaft.group.schedule();
+    multiRaft.metaGroup.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
@@ -178,7 +184,7 @@ export class MembershipHandler {
       address: multiRaft.clientAddressOf(id),
       peerAddress: multiRaft.membership.addressOf(id),
       connected: isLocalNode || network.connected(id),
-      leader: id === multiRaft.group.raft.leader,
+      leader: id === multiRaft.metaGroup.raft.leader,
     };
   }
 }

@@ -16,7 +16,7 @@ const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete'
 const DISK_ADVICE = {
   full: 'is full. Free some disk space',
   stalled: 'is not responding. Check the disk',
-  doubtful: 'was recently full or stalled. Wait ten minutes',
+  degraded: 'was recently full or stalled. Wait ten minutes',
 } as const;
 
 /** A node that is being drained for removal. Draining stops when the removal request is abandoned. */
@@ -25,7 +25,11 @@ interface DrainingNode {
   readonly isWanted: () => boolean;
 }
 
-/** Handles shard placement requests by passing them to the placement controller. Runs on the meta group's leader. */
+/**
+ * Handles requests to list, split or move shards by passing them to the placement controller, which decides on which
+ * nodes each shard's replicas and leader are. Runs on the leader of the meta group, the Raft group that stores the
+ * cluster's metadata.
+ */
 export class PlacementHandler {
   readonly #context: KvContext;
   readonly #controller: PlacementController;
@@ -37,11 +41,11 @@ export class PlacementHandler {
     this.#controller = new PlacementController({
       shardMap: multiRaft.shardMap,
       systemKeys: new SystemKeyClient(submit),
-      metaGroup: multiRaft.group.id,
+      metaGroup: multiRaft.metaGroup.id,
       conf: () => multiRaft.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      isSharded: () => stateMachine.keyRange(multiRaft.group.id)?.system === true,
-      isLeader: () => multiRaft.group.isEstablishedLeader,
+      isSharded: () => stateMachine.keyRange(multiRaft.metaGroup.id)?.system === true,
+      isLeader: () => multiRaft.metaGroup.isEstablishedLeader,
       nodes: () => this.#planNodes(),
       sendCommand: (command) => multiRaft.sendPlacementCommand(command),
       scheduleTick: () => multiRaft.requestTurn(),
@@ -53,13 +57,15 @@ export class PlacementHandler {
   handle(body: Uint8Array, pending: PendingRequest): void {
     const request = decodePlacementRequest(body);
     const { group, requestId } = pending;
-    pending.dispatchState = 'in-doubt';
+    pending.dispatchState = 'dispatched';
     pending.timeoutReason = () => this.#timeoutReason(request);
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     this.#controller.submit(request, isWanted, (outcome) => {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
-      else if (request.type === 'outgrown')
-        pending.fail(outcome); // an internal split request: the rejection metric counts only client requests
+      else if (request.type === 'autoSplit')
+        // An automatic split request from a shard's leader. Unlike `reject`, `fail` does not count in the rejection
+        // metric.
+        pending.fail(outcome);
       else this.#context.reject(pending, outcome);
     });
   }
@@ -85,9 +91,9 @@ export class PlacementHandler {
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
     if (multiRaft.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
-    const localHealth = multiRaft.progress.diskFull ? 'full' : 'well';
-    const health = id === multiRaft.membership.id ? localHealth : multiRaft.group.raft.healthOf(id);
-    return health === 'well' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
+    const localHealth = multiRaft.progress.diskFull ? 'full' : 'healthy';
+    const health = id === multiRaft.membership.id ? localHealth : multiRaft.metaGroup.raft.healthOf(id);
+    return health === 'healthy' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
   #isReachable(id: number): boolean {
@@ -113,7 +119,10 @@ export class PlacementHandler {
     this.#controller.tick(now);
   }
 
-  /** Runs the controller if a request is waiting, so that the request is not delayed until the next tick. */
+  /**
+   * Called at the start of each event-loop turn. Runs the controller if a request is waiting, so that the request is
+   * not delayed until the next tick.
+   */
   beforeTurn(): void {
     if (this.#controller.hasPendingRequests) this.#controller.tick(this.#context.clock.now());
   }
@@ -122,6 +131,7 @@ export class PlacementHandler {
     this.#controller.failAll(makeError);
   }
 
+  /** Describes each node, as input to the placement controller's planning. */
   #planNodes(): PlanNode[] {
     const { multiRaft, limits } = this.#context;
     const { ids } = multiRaft.membership;

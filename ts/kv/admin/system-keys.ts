@@ -9,7 +9,11 @@ import type { Requester } from '../requester.js';
 
 const PAGE_KEYS_MAX = 1_000;
 
-/** Reads and writes system keys through the ordinary request path. Keys and values are strings. */
+/**
+ * Reads and writes system keys through the ordinary request path. System keys hold cluster metadata, such as shard
+ * placement, and clients cannot address them. They exist only after the store has first been split into shards. Keys
+ * and values are strings.
+ */
 export class SystemKeyClient implements SystemKeys {
   readonly #submit: (frame: Uint8Array, requester: Requester) => void;
 
@@ -51,7 +55,7 @@ export class SystemKeyClient implements SystemKeys {
       await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply),
     );
     if (results.status !== BATCH_STATUS.applied)
-      throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
+      throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
 }

@@ -1,12 +1,13 @@
-// Authentication and authorization. All listeners of a node delegate their access decisions to this module.
+// Authentication and authorization. All listeners of a node (its WebSocket, HTTP, Redis, peer and IPC servers) delegate
+// their access decisions to this module.
 //
 // A listener calls `AccessControl.authenticate` once per connection (once per request for HTTP), `Caller.authorize` for
 // each request, and `Caller.close` at the end. The permissions that a request requires are computed only for restricted
 // callers, so other callers do not pay for decoding keys.
 //
-// accounts.ts implements the policy of a node with access control, quota.ts enforces quotas, and audit.ts writes
-// the audit log. The embedding process and peer nodes are not checked here, because they already have all data. For
-// peers, see ts/multiraft/membership/admission.ts.
+// accounts.ts implements the policy of a node with access control, quota.ts enforces quotas, and audit.ts writes the
+// audit log. The application that embeds the node and peer nodes are not checked here, because they already have all
+// data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
@@ -14,10 +15,10 @@ import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import type { FairShare, Quota } from './quota.js';
 
 /**
- * The protocol over which a caller connected. `peer` is a joining node on the peer port. `shared` is the IPC socket of
+ * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is the IPC socket of
  * a shared directory.
  */
-export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'shared';
+export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'ipc';
 
 export interface Credentials {
   /** The user name. Empty if the caller presents only a token. */
@@ -69,6 +70,7 @@ export interface Identity {
   /** Default: no keys, unless the identity is permitted everything. */
   readonly aclScope?: AclScope;
   readonly quota?: Quota | undefined;
+  /** The response to a `whoami` request: the user's name, rights and token. */
   readonly whoami?: Whoami;
   /** Returns whether the same credentials would still be accepted, with the same rights. Default: always true. */
   readonly isStillValid?: () => boolean;
@@ -95,7 +97,13 @@ export interface ConnectionInfo {
   readonly onRevoked?: () => void;
 }
 
-export const ANONYMOUS_USER: Whoami = { name: 'anybody', ...NO_RIGHTS, admin: true, authenticated: false, token: null };
+export const ANONYMOUS_USER: Whoami = {
+  name: 'anonymous',
+  ...NO_RIGHTS,
+  admin: true,
+  authenticated: false,
+  token: null,
+};
 export const UNRESTRICTED: Identity = { name: ANONYMOUS_USER.name, permits: 'everything', whoami: ANONYMOUS_USER };
 export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
 
@@ -118,6 +126,7 @@ export function asStaleReads(permissions: readonly Permission[]): Permission[] {
   return permissions.map((permission) => (permission.right === 'read' ? { ...permission, isStale: true } : permission));
 }
 
+/** Returns whether the permission is for a stale read or a status request, which a node serves without a leader. */
 function isServedLocally(permission: Permission): boolean {
   return 'keys' in permission ? permission.isStale === true : permission.right === 'observe';
 }

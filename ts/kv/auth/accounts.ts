@@ -1,11 +1,13 @@
-// The access policy of a node with access control, based on an in-memory copy of the user table.
+// The access policy of a node with access control, based on an in-memory copy of the replicated user table.
+// user-refresher.ts keeps the copy up to date, and regularly confirms it with a linearizable read.
 //
 // SAFETY: access control never fails open.
 // Claim:   a node with `auth` accepts only its root token, or the token or certificate of a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Limits: a partitioned node keeps its last known users. From startup until a quorum has confirmed the table, and again
-// once the last confirmation is `CONFIRMATION_VALID_MS` old, users are allowed only stale reads and status requests.
+// Limits:  a partitioned node keeps its last known users. So users are allowed only stale reads and status requests
+//          while the table is unconfirmed: after startup, and once the last confirmation is `CONFIRMATION_VALID_MS`
+//          old.
 // Tested:  test/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -44,7 +46,7 @@ export class Accounts {
   readonly #rootHash: string | undefined;
   readonly #clock: Clock;
   readonly #unixMs: () => number;
-  /** Undefined until the user table has been loaded. */
+  /** The accounts by user name. Undefined until the user table has been loaded. */
   #byName: ReadonlyMap<string, Account> | undefined;
   /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
@@ -65,7 +67,7 @@ export class Accounts {
 
   readonly policy: AccessPolicy = (protocol, credentials) => {
     // A process that can reach the IPC socket can also read the data directory.
-    if (protocol === 'shared') return UNRESTRICTED;
+    if (protocol === 'ipc') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
     const found =

@@ -46,7 +46,7 @@ export class AuditLog {
     }
     this.#logger.warn(
       'access denied',
-      withoutUndefined({ code, why: message, ...actor, leftOut: this.#suppressedCount || undefined }),
+      withoutUndefined({ code, reason: message, ...actor, suppressed: this.#suppressedCount || undefined }),
     );
     this.#suppressedCount = 0;
   }

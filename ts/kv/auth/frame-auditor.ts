@@ -1,4 +1,4 @@
-// Recognizes administrative actions among client frames, and writes their outcomes to the audit log.
+// Recognizes administrative actions among a client's request frames, and writes their outcomes to the audit log.
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
@@ -13,8 +13,12 @@ import type { AuditAction } from './audit.js';
 
 /** Tracks the administrative actions of one connection until their responses are sent. */
 export class FrameAuditor {
+  /** For each audited request id, the function that logs its outcome. */
   readonly #pendingActions = new Map<number, (outcome: string) => void>();
-  /** Clients poll a compaction job until it finishes. Only the first request is audited. */
+  /**
+   * The id of the last compaction job, or -1. Clients poll a job until it finishes, and only the first request is
+   * audited.
+   */
   #lastCompactionJob = -1;
 
   get isEmpty(): boolean {
@@ -75,7 +79,7 @@ export class FrameAuditor {
       case FRAME.write: {
         const { authenticated, admin } = caller.whoami;
         return authenticated && admin && isSystemRequest(FRAME.write, frameBody(frame))
-          ? { action: 'rows.write' }
+          ? { action: 'systemKeys.write' }
           : undefined;
       }
       default:

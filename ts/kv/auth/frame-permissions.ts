@@ -1,4 +1,5 @@
-// Computes the permissions that a client frame requires. A frame is authorized or rejected as a whole.
+// Computes the permissions that a client's request frame requires. A frame may hold a batch of commands, and is
+// authorized or rejected as a whole.
 import { compareBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
@@ -17,8 +18,9 @@ const KEYLESS_COMMANDS = kinds('register', 'transact');
 const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
 const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
- * The change kinds whose key is an ordinary data key. Redis pub/sub messages and lock grants are also in the change
- * log, but their keys do not identify the recipient, so watching them requires read access to all keys.
+ * A bit mask of the change kinds that a watch may request with read access to only its own key range. Redis pub/sub
+ * messages and lock grants are also delivered as changes, but their keys are not data keys, so watching them requires
+ * read access to all keys.
  */
 const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
@@ -73,7 +75,7 @@ function commandPermission({ kind, key, value }: DecodedCommand): Permission {
 function watchPermissions({ first, end, nextUnsentKey, kinds }: ChangeRequest): Permission[] {
   const range: Permission = { right: 'read', keys: (kinds & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS };
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
-  // A lock waiter watches the secret id of its own lock request instead of a data key, so it needs no permission.
+  // A client that waits for a lock watches only the secret id of its own lock request, so it needs no permission.
   const isOwnLockGrant =
     kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnLockGrant ? [] : [range];

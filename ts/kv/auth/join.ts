@@ -40,7 +40,8 @@ function dispatchAudited(service: Service, frame: Uint8Array, connection: JoinRe
       return connection.isOpen;
     },
     reply: (response) => {
-      if (response[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
+      // skip an unsolicited leader hint, which is useful only on a long-lived connection
+      if (response[0] === FRAME.leader) return;
       auditor.onResponse(response);
       connection.respond(response);
     },

@@ -7,8 +7,8 @@ const RATES = ['requestsPerSecond', 'bytesPerSecond'] as const;
 type CountedResource = 'connections' | 'watches';
 
 /**
- * A user's rate limits and resource limits. A request is admitted while any of the current second's budget remains, and
- * may overdraw it. So no request is too large to be served eventually.
+ * A user's rate limits and resource limits. A request of any size is admitted while some of the current second's budget
+ * remains. It may overdraw the budget, so that even a request larger than the limit is served eventually.
  */
 export class Quota {
   readonly #name: string;
@@ -55,7 +55,7 @@ export class Quota {
 
 /**
  * Tracks one user's use of the resource pools that all users of a node share. A user may hold at most three times the
- * amount that remains free, so capacity is always left for other users.
+ * amount that remains free, so capacity is always left for other users. A pool is identified by an arbitrary object.
  */
 export class FairShare {
   readonly #usedByPool = new Map<object, number>();

@@ -23,18 +23,20 @@ export interface UserOptions {
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
 type SendToPeer = (frame: Uint8Array, requester: Requester, to: number) => boolean;
+/** `change` is a random id that the client chooses, so that a retry is recognized. */
 type UserChangeRequest = UserChange & { readonly change: string };
 
 const QUEUED_CHANGES_MAX = 256;
 
 /**
- * Handles requests about users, on any node.
+ * Handles requests to list or change users and their tokens, on any node. All users are stored in one replicated value,
+ * the user table.
  *
  * SAFETY: concurrent and retried user changes.
  * Claim:   each change is applied once and does not undo another change. In particular, a revoked token stays revoked.
  * Why:     the table is replaced by a compare-and-swap on its revision, and it lists the ids of its recent changes. The
- *          caller is revalidated against the same table version, so a user cannot make a change after the change that
- *          removed it.
+ *          caller's rights are checked against the table version that is being replaced, so a removed user cannot make
+ *          further changes.
  * Tested:  test/auth/cluster.test.ts
  */
 export class UserHandler {
@@ -104,7 +106,7 @@ export class UserHandler {
 
   async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
     pending.isAdminChange = true;
-    pending.dispatchState = 'in-doubt';
+    pending.dispatchState = 'dispatched';
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#userStore.readLatest();
       if (table.changes.includes(request.change)) return table;

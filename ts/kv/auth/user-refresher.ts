@@ -8,7 +8,7 @@ const LEADER_POLL_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
- * Keeps the accounts of a node with access control up to date.
+ * Keeps the in-memory accounts of a node with access control in sync with the replicated user table.
  *
  * It polls the local store, which works without a quorum. It also queries the leader every few seconds and when a peer
  * reports a change, so that a node with a long apply backlog does not use outdated users. The table with the higher
@@ -19,6 +19,7 @@ export class UserRefresher {
   readonly #userStore: UserStore;
   readonly #accounts: Accounts;
   readonly #access: AccessControl;
+  /** The revision of the loaded user table, or -1 before the first load. */
   #revision = -1;
   /** The applied index at the last poll of the local store. */
   #polledAppliedIndex = 0;
@@ -43,6 +44,7 @@ export class UserRefresher {
     if (!this.#isPollingLeader && now - this.#leaderPolledAt >= LEADER_POLL_MS) this.#pollLeader(now).catch(ignore);
   }
 
+  /** Loads the latest user table with a linearizable read, and marks the accounts as confirmed. */
   async refresh(): Promise<void> {
     const now = this.#context.clock.now();
     if ((await this.#userStore.latestRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLatest());
@@ -50,7 +52,7 @@ export class UserRefresher {
   }
 
   async #pollLocal(): Promise<void> {
-    const { applier, raft } = this.#context.multiRaft.group;
+    const { applier, raft } = this.#context.multiRaft.metaGroup;
     const { applied } = applier;
     // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
     if (applied === this.#polledAppliedIndex || (this.#revision < 0 && applied < raft.commit)) return;

@@ -1,4 +1,5 @@
-// Reads and writes the system key that holds the user table (see native/core/src/store/users.rs).
+// Reads and writes the user table. It is one JSON value in the meta group (the Raft group that stores the cluster's
+// metadata), under a key that clients cannot address. See native/core/src/store/users.rs.
 import { EraftError } from '../../base/errors.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
@@ -47,7 +48,10 @@ export class UserStore {
     return results.next() && results.number === 1;
   }
 
-  /** Bypasses the client read queues, so that a user cannot delay its own revocation by filling them. */
+  /**
+   * Reads the table from the local state machine, without its value if `keysOnly` is set. Bypasses the client read
+   * queues, so that a user cannot delay its own revocation by filling them.
+   */
   #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
     const { multiRaft, stateMachine } = this.#context;
     return new Promise((resolve, reject) => {
@@ -57,7 +61,7 @@ export class UserStore {
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
-        stateMachine.scan(multiRaft.group.id, tag, body, 0, body.length);
+        stateMachine.scan(multiRaft.metaGroup.id, tag, body, 0, body.length);
         multiRaft.requestTurn();
       } catch (error) {
         multiRaft.tags.release(tag);

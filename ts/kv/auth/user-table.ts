@@ -33,10 +33,13 @@ export const NO_USERS: UserTable = { users: [], changes: [] };
 export const ROOT = 'root';
 
 /** `default` is the user name that Redis clients send when none is configured. */
-const RESERVED_NAMES = [ROOT, 'anybody', 'default'];
+const RESERVED_NAMES = [ROOT, 'anonymous', 'default'];
 const TOKENS_MAX = 16;
 const CHANGE_IDS_KEPT = 1_024;
-/** The remainder of the value is reserved for change ids, so a change that removes a user or token always fits. */
+/**
+ * The size limit of the user list. The rest of the table's value is reserved for change ids, so a change that removes a
+ * user or token always fits.
+ */
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
 export function toTokenInfo({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
@@ -47,7 +50,7 @@ export function toUser({ name, rights, tokens }: StoredUser): User {
   return { name, ...rights, tokens: tokens.map(toTokenInfo) };
 }
 
-/** Returns undefined if `row` is not a valid user table. */
+/** Returns undefined if `json` is not a valid user table. */
 export function decodeUserTable(row: Uint8Array): UserTable | undefined {
   try {
     const { users, changes }: UserTable = JSON.parse(Buffer.from(row).toString());
@@ -85,6 +88,7 @@ export function applyUserChange(
   return { users, changes: [...table.changes, request.change].slice(-CHANGE_IDS_KEPT) };
 }
 
+/** Returns the user after the change, or undefined if the change removes the user. */
 function applyChangeToUser({ users }: UserTable, request: UserChange, now: number): StoredUser | undefined {
   const { name } = request;
   const user = users.find((candidate) => candidate.name === name);
@@ -113,7 +117,10 @@ function applyChangeToUser({ users }: UserTable, request: UserChange, now: numbe
   }
 }
 
-/** Returns the user's tokens with the new token added and expired tokens removed. */
+/**
+ * Returns the user's tokens with the new token added and expired tokens removed. If `retireMs` is set, the existing
+ * tokens expire within that time.
+ */
 function tokensAfterIssue(
   user: StoredUser,
   request: UserChange & { readonly type: 'issue' },

@@ -9,14 +9,14 @@ import type { BackupSource, ByteStream } from './backup-source.js';
 const BACKUPS_MAX = 8;
 
 /**
- * A backup is closed after this long without a request. It is closed sooner if its slot is needed and its client has
- * disconnected.
+ * A backup is closed after this long without a request. It is closed sooner if its client has disconnected and
+ * `BACKUPS_MAX` is reached.
  */
 const IDLE_TIMEOUT_MS = 60_000;
-/** When slots are needed, a client may keep only one backup that has been idle for this long. */
+/** When `BACKUPS_MAX` is reached, each client may keep only one backup that has been idle for this long. */
 const EVICTION_IDLE_MS = 2_000;
 
-/** A part is sent once it has at least this many bytes. */
+/** A chunk is sent once it has at least this many bytes. */
 const PART_BYTES = 512 * 1024;
 
 /** The state of one backup, from its first request to its last. */
@@ -40,9 +40,9 @@ class BackupSession {
   }
 
   /**
-   * Returns the next part, or the previous part again for a retry.
+   * Returns the next chunk, or the previous chunk again for a retry. An empty chunk marks the end.
    *
-   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other part number.
+   * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other chunk index.
    */
   getPart(partNumber: number): Promise<Uint8Array> {
     if (partNumber === this.#nextPart) {
@@ -81,7 +81,10 @@ class BackupSession {
   }
 }
 
-/** Serves backups in parts: whole backups to clients, and single shards to peers that are assembling a backup. */
+/**
+ * Serves backups, one chunk per request. A client requests a whole backup from any node. That node in turn requests
+ * single shards from the peers that hold them.
+ */
 export class BackupHandler {
   readonly #context: KvContext;
   readonly #source: BackupSource;
@@ -116,6 +119,10 @@ export class BackupHandler {
       if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
   }
 
+  /**
+   * @param snapshotId - For a single shard, the cross-shard snapshot from which `group` is read. Zero for a whole
+   *   backup.
+   */
   #openSession(id: number, part: number, snapshotId: number, group: number): BackupSession {
     if (part !== 0) throw backupLostError();
     if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) this.#evictIdle();
@@ -126,7 +133,7 @@ export class BackupHandler {
       );
     }
     const isWanted = (): boolean => this.#sessions.get(id) === backup;
-    const metaGroup = this.#context.multiRaft.group.id;
+    const metaGroup = this.#context.multiRaft.metaGroup.id;
     const onShard = (shard: number): void =>
       backup.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
     const backup: BackupSession = new BackupSession(

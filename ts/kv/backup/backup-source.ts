@@ -13,7 +13,10 @@ import type { SnapshotHandler } from './snapshot-handler.js';
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
 
-/** How long a revision probe may wait for a leader, or for the local replica to catch up. */
+/**
+ * How long a revision probe (a minimal scan, see revision-probe.ts) may wait for a leader, or for the local replica to
+ * catch up.
+ */
 const PROBE_TIMEOUT_MS = 60_000;
 
 /** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
@@ -25,15 +28,16 @@ const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
 export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
 
 /**
- * Produces the bytes of a backup: the concatenated snapshots of all shards. In a split store that has users, the meta
- * group's snapshot comes first.
+ * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
+ * meta group (group 1) holds all keys, and its snapshot is the whole backup. After that it holds only metadata, and its
+ * snapshot is included, at the start, only if there are users.
  *
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
- * Why:     a split store is read from a cross-shard snapshot of all keys (cross-shard-snapshot/coordinator.ts). For an unsplit store, a
- *          linearizable scan returns the revision that the leader has applied. The snapshot starts once the local
- *          replica has applied that revision, and is accepted as the whole backup only if its header shows that it has
- *          all keys.
+ * Why:     a split store is read from a cross-shard snapshot of all keys (cross-shard-snapshot/coordinator.ts). For an
+ *          unsplit store, a linearizable scan returns the revision that the leader has applied. The snapshot starts
+ *          once the local replica has applied that revision, and is accepted as the whole backup only if its header
+ *          shows that it has all keys.
  * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
  */
 export class BackupSource {
@@ -73,7 +77,10 @@ export class BackupSource {
     }
   }
 
-  /** Streams one shard from its local read snapshot, which belongs to the cross-shard snapshot `snapshotId`. */
+  /**
+   * Streams one shard from the RocksDB read snapshot that this node has pinned for the cross-shard snapshot
+   * `snapshotId`.
+   */
   streamLocalShard(snapshotId: number, group: number): ByteStream {
     return this.#snapshots.streamSnapshot(group, snapshotId);
   }
@@ -84,7 +91,7 @@ export class BackupSource {
    */
   async *#streamMetaGroup(): ByteStream {
     const { multiRaft, stateMachine } = this.#context;
-    const group = multiRaft.group.id;
+    const group = multiRaft.metaGroup.id;
     const isSplit =
       stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
@@ -126,14 +133,14 @@ export class BackupSource {
     const { multiRaft, stateMachine } = this.#context;
     const userStore = new UserStore(this.#context);
     const revision =
-      multiRaft.group.raft.leader === 0 ? await userStore.localRevision() : (await userStore.readLatest()).revision;
+      multiRaft.metaGroup.raft.leader === 0 ? await userStore.localRevision() : (await userStore.readLatest()).revision;
     if (revision === 0) return false;
-    if (stateMachine.keyRange(multiRaft.group.id)?.system === true && (await userStore.localRevision()) >= revision)
+    if (stateMachine.keyRange(multiRaft.metaGroup.id)?.system === true && (await userStore.localRevision()) >= revision)
       return true;
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
   }
 
-  /** Streams one shard, part by part, from the node that holds its read snapshot. */
+  /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
   async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
     const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
@@ -153,7 +160,7 @@ export class BackupSource {
     }
   }
 
-  /** Fetches one part. Retries for a while, because no other node has the read snapshot. */
+  /** Fetches one chunk. Retries the same node for a while, because no other node has the read snapshot. */
   async #fetchPart(frame: Uint8Array, part: number): Promise<BackupReply> {
     const { clock } = this.#context;
     const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;

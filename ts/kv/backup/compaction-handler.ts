@@ -13,7 +13,10 @@ interface Job {
   status: Compaction;
 }
 
-/** Handles compaction requests, which make every node take a snapshot and compact its log. */
+/**
+ * Handles compaction requests, which make every node take a snapshot and compact its log. The client chooses a job id,
+ * and repeats the request with that id to poll for the result.
+ */
 export class CompactionHandler {
   readonly #context: KvContext;
   readonly #snapshots: SnapshotHandler;
@@ -35,11 +38,11 @@ export class CompactionHandler {
       return existing.status;
     }
     const { id: node } = this.#context.multiRaft.membership;
-    const newJob: Job = { lastPolledAt: now, status: { node, state: 'making' } };
+    const newJob: Job = { lastPolledAt: now, status: { node, state: 'running' } };
     this.#jobs.set(jobId, newJob);
     this.#snapshots.compact().then(
       ({ index, bytes }) => {
-        newJob.status = { node, state: 'made', index, bytes };
+        newJob.status = { node, state: 'done', index, bytes };
       },
       (error: Error) => {
         newJob.status = { node, state: 'failed', problem: error.message };

@@ -27,8 +27,9 @@ export class SnapshotHandler {
    * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call `return`,
    * as `for await` does.
    *
-   * @param snapshotId - If nonzero, the cross-shard snapshot to read from. This works even after the group has left
-   *   this node.
+   * @param snapshotId - If nonzero, the cross-shard snapshot (a pinned point-in-time view of several shards) to read
+   *   from. It is opened through the meta group, which every node has, so this works even after `group` has left this
+   *   node.
    * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */

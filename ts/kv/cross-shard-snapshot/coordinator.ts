@@ -1,8 +1,12 @@
-// Cross-shard snapshots: point-in-time views of several shards. Any node can coordinate one, for its clients or for a
-// backup.
+// Cross-shard snapshots: point-in-time views of several shards, made of one RocksDB read snapshot per shard. Any node
+// can coordinate one, for its clients or for a backup. The coordinator runs these steps on the leaders of all shards:
 //
-// discover.ts finds the shards and their leaders. participant.ts runs the protocol steps on those leaders. handler.ts handles
-// request frames and tracks which client holds which snapshot.
+// 1. Probe: check that the shard is available (discover.ts).
+// 2. Drain: stop granting locks to cross-shard transactions, and wait until the existing locks are resolved.
+// 3. Pin: pause all writes (the write barrier), and pin a read snapshot.
+// 4. Validate: check that the log has not grown and the leader has not changed, and resume writes.
+//
+// participant.ts implements the steps. handler.ts handles request frames and tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
 import {
   type CrossShardSnapshot,
@@ -24,8 +28,8 @@ import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
 /**
- * Writes need time to run between snapshots. After each snapshot, a coordinator waits for this factor times the
- * snapshot's duration times the number of active coordinators.
+ * Writes need time to run between snapshots. After each snapshot, a coordinator therefore waits for `COOLDOWN_FACTOR` ×
+ * the snapshot's duration × the number of active coordinators.
  */
 const COOLDOWN_FACTOR = 2;
 const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
@@ -119,7 +123,7 @@ export class SnapshotCoordinator {
     for (const [id, snapshot] of this.#openSnapshots) {
       if (now - snapshot.renewedAt < PIN_TIMEOUT_MS / 10) continue;
       snapshot.renewedAt = now;
-      this.#broadcast(snapshot.nodeByGroup.values(), { type: 'keep', id });
+      this.#broadcast(snapshot.nodeByGroup.values(), { type: 'renew', id });
     }
   }
 
@@ -154,13 +158,15 @@ export class SnapshotCoordinator {
     this.#isRunning = false;
   }
 
+  // Runs the drain, pin and validate steps, and returns the snapshot's id.
+  //
   // SAFETY: the read snapshots show the store at a single instant, between the last pin and the first validation.
   // Claim:   at that instant each read snapshot contains all that its shard has committed, and no transaction is
   //          visible in one read snapshot but missing from another.
   // Why:     a read snapshot covers its leader's whole log. After that instant the leader checks that its log has not
   //          grown, and a quorum confirms that there was no other leader. So no reader, watcher or follower can have
-  //          seen newer data, and log time has not advanced. No key is locked in any read snapshot, so each transaction
-  //          is either resolved in all of them or undecided.
+  //          seen newer data. No key has expired either, because only log entries advance the expiry clock. No key is
+  //          locked in any read snapshot, so each transaction is either resolved in all of them or undecided.
   // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
   //          barrier that times out early invalidates the snapshot.
   // Tested:  test/scenarios/shards/cross-shard-snapshots.test.ts
@@ -173,7 +179,7 @@ export class SnapshotCoordinator {
     try {
       await runOnLeaders((leader) => ({ type: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
       await runOnLeaders(() => ({ type: 'pin', id }));
-      this.#coordinatorCount = Math.max(1, ...(await runOnLeaders(() => ({ type: 'confirm', id }))));
+      this.#coordinatorCount = Math.max(1, ...(await runOnLeaders(() => ({ type: 'validate', id }))));
     } catch (error) {
       this.#broadcast(leaders, { type: 'drop', id });
       throw error;

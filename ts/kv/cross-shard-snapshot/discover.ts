@@ -1,4 +1,5 @@
-// The first phase of a cross-shard snapshot: finds the shards that cover the keys, and probes their leaders.
+// The first phase of a cross-shard snapshot (see coordinator.ts): finds the shards that cover the keys, and checks that
+// their leaders are available before any writes are paused.
 
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -37,7 +38,7 @@ export async function discoverShards(
     if (group !== undefined && !isFinished) onShard(group);
   };
   const probe = async (group: number): Promise<void> => {
-    const frame = encodeCrossShardSnapshotRequest({ type: 'look' });
+    const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });
     writeFrameHeader(frame, 0, FRAME.crossShardSnapshot, group, 0, BARRIER_TIMEOUT_MS);
     const response = await awaitResponse(
       (requester) => context.submit(frame, requester),
@@ -72,6 +73,7 @@ function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<numb
   return groups;
 }
 
+/** Returns whether the shards cover the range without a gap. An empty `end` means unbounded. */
 function coversRange(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
   for (let shard = findShardForKey(shards, first); shard !== undefined; shard = findShardForKey(shards, shard.end)) {
     if (shard.end === '' || (end !== '' && end <= shard.end)) return true;

@@ -1,5 +1,6 @@
-// Handles cross-shard snapshot requests, and tracks the snapshots that clients hold. Clients take no part in the
-// snapshot protocol itself, so a slow client cannot block writes.
+// Handles requests for cross-shard snapshots (point-in-time views of several shards, see coordinator.ts), and tracks
+// the snapshots that clients hold. Clients take no part in the snapshot protocol itself, so a slow client cannot block
+// writes.
 import { EraftError } from '../../base/errors.js';
 import {
   type CrossShardSnapshot,
@@ -40,6 +41,7 @@ export interface CrossShardSnapshotDeps {
 /** One client's reference to a cross-shard snapshot. */
 interface ClientRef {
   readonly requester: Requester;
+  /** True if the snapshot serves one round of point reads (`getMany`) instead of a scan. */
   readonly isShortLived: boolean;
   /** The snapshot id. Zero while the snapshot is being created. */
   id: number;
@@ -63,7 +65,7 @@ export class CrossShardSnapshotHandler {
   /** @throws ERAFT_BAD_REQUEST */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
-    if (node === 0 && !['open', 'look', 'close'].includes(request.type))
+    if (node === 0 && !['open', 'probe', 'close'].includes(request.type))
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#execute(request, pending, node)
       .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
@@ -77,7 +79,7 @@ export class CrossShardSnapshotHandler {
     node: number,
   ): Promise<CrossShardSnapshot> {
     if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
-    if (request.type === 'look') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
+    if (request.type === 'probe') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
@@ -112,8 +114,8 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * A client may open a snapshot only while it holds fewer than remain free. Short-lived snapshots are counted
-   * separately, so that scans cannot starve `getMany`.
+   * Adds the reference, unless its client already holds as many snapshots as there are free slots. Short-lived
+   * snapshots are counted separately, so that scans cannot starve `getMany`.
    */
   #admit(ref: ClientRef): void {
     const { readSnapshotsMax } = this.#deps;
@@ -128,8 +130,9 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. The request goes
-   * to the node that pinned the read snapshot, even if the shard has moved since.
+   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. A read carries
+   * the snapshot id in its `minRevision` field. The request goes to the node that pinned the shard's read snapshot,
+   * even if the shard has moved since.
    *
    * @throws EraftError
    */
@@ -154,13 +157,13 @@ export class CrossShardSnapshotHandler {
       );
     }
     // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
-    // every node has.
+    // every node has. A minimum revision of -1 means that the read does not wait for any revision.
     if (head === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
     else shards.metaShard.reads.addRead(body, { ...head, minRevision: -1 }, pending);
     return true;
   }
 
-  /** Called in each turn. Returns whether it requested an apply. */
+  /** Called in each event-loop turn. Returns whether it asked a replica to apply its committed entries immediately. */
   afterApply(): boolean {
     return this.#participant.afterApply();
   }

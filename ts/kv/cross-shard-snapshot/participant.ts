@@ -1,5 +1,5 @@
-// Runs the steps of a cross-shard snapshot on the shards that this node leads. See coordinator.ts for the order of the steps
-// and the safety argument.
+// Runs the steps of a cross-shard snapshot (probe, drain, pin and validate) on the shards that this node leads. See
+// coordinator.ts for the order of the steps and the safety argument.
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type PinnedShard, type SnapshotStep, toHex } from '../../proto/cross-shard-snapshot.js';
@@ -35,6 +35,7 @@ interface BarrierShard extends Leadership {
   pinnedIndex: number;
 }
 
+/** Holds back work on the target shards while one snapshot is taken: first new transaction locks, then all writes. */
 interface WriteBarrier {
   readonly targets: readonly BarrierShard[];
   readonly deadline: number;
@@ -68,6 +69,7 @@ export class SnapshotParticipant {
     this.#shards = shards;
   }
 
+  /** True if no snapshot is pinned on this node. */
   get isEmpty(): boolean {
     return this.#pinDeadlines.size === 0;
   }
@@ -112,7 +114,7 @@ export class SnapshotParticipant {
     if (runStep.type === 'drain') this.#coordinatorSeenAt.set(coordinator, this.#context.clock.now());
     if (runStep.type === 'drain') await this.#drain(id, runStep.shards);
     else if (runStep.type === 'pin') await this.#pin(id);
-    else if (runStep.type === 'confirm') await this.#validate(id);
+    else if (runStep.type === 'validate') await this.#validate(id);
     else if (runStep.type === 'drop') this.#drop(id);
     else if (this.has(id)) this.#renewPin(id);
     return this.#coordinatorSeenAt.size;
@@ -165,6 +167,7 @@ export class SnapshotParticipant {
     await Promise.all(targets.map(pin));
   }
 
+  /** Resumes writes, and checks that no shard's log has grown and no leader has changed since the pin step. */
   async #validate(id: number): Promise<void> {
     const { targets } = this.#requireBarrier(id);
     const changed = targets.find(({ shard, pinnedIndex }) => shard.replica.raft.lastIndex !== pinnedIndex);
@@ -191,7 +194,10 @@ export class SnapshotParticipant {
     for (const release of barrier.releaseCallbacks) release();
   }
 
-  /** Called in each turn to settle waits. Returns whether it requested an apply. */
+  /**
+   * Called in each event-loop turn to settle the waits. Returns whether it asked a replica to apply its committed
+   * entries immediately.
+   */
   afterApply(): boolean {
     if (this.#waits.size === 0) return false;
     const now = this.#context.clock.now();
@@ -246,10 +252,13 @@ export class SnapshotParticipant {
     if (!isStillLeader(leadership)) throw leaderChangedError(id);
   }
 
-  /** Returns the names of the transaction locks that the shard holds as a participant. */
+  /**
+   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. Transactions that the shard
+   * itself coordinates are excluded.
+   */
   #txnLockNames(group: number): string[] {
     const locks = this.#context.stateMachine.transactionLocks(group);
-    return locks.filter(({ home }) => home !== group).map(({ name }) => toHex(name));
+    return locks.filter(({ coordinator }) => coordinator !== group).map(({ name }) => toHex(name));
   }
 
   #requireLeadership(group: number): Leadership {

@@ -12,7 +12,7 @@ export type CachedValue = OwnedBytes | undefined | null;
 export class CachedReads {
   readonly #context: KvContext;
   readonly #shards: ReadonlyMap<number, Shard>;
-  /** A UTF-16 unit takes at most three bytes of UTF-8. */
+  /** Holds the encoded key. Each character of a JavaScript string takes at most three bytes of UTF-8. */
   readonly #keyBuffer = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
   #valueBuffer = new Uint8Array(256);
 
@@ -51,6 +51,10 @@ export class CachedReads {
     return value;
   }
 
+  /**
+   * If the value does not fit in the buffer, the state machine returns `CACHED_READ.bufferTooSmall` minus the required
+   * size, and the lookup is repeated with a larger buffer.
+   */
   #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
     const key = this.#encodeKey(inputKey);
     const shard = key === null ? undefined : this.#shardOf(key);
@@ -76,7 +80,7 @@ export class CachedReads {
 
   /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
   #shardOf(key: Uint8Array): Shard | undefined {
-    const { shardMap, group } = this.#context.multiRaft;
+    const { shardMap, metaGroup: group } = this.#context.multiRaft;
     const { shards } = shardMap;
     const descriptor =
       shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];

@@ -1,15 +1,19 @@
+// Backpressure for reads. A read is parked (set aside before it executes) while its sink, the connection that receives
+// the response, has too much unsent data.
 import type { SendCapacity } from '../../base/send-capacity.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import type { PendingScan, ReadRound } from './read-round.js';
 
-/** A read or scan that is paused because its connection lacks send capacity. For a scan, `tag` is zero. */
+/** A read or scan that is paused because its connection cannot accept the response yet. */
 export interface ParkedRead {
-  /** The round in which the request arrived. */
+  /** The batch of reads in which the request arrived. */
   readonly round: ReadRound;
   readonly pending: PendingRequest;
   readonly body: Uint8Array;
+  /** Identifies the callback that receives the storage engine's result. Zero for a scan. */
   readonly tag: number;
+  /** Null for a point read. */
   readonly scan: PendingScan | null;
   /** True if the response is known or expected to be large. */
   readonly isLarge: boolean;
@@ -24,6 +28,7 @@ interface SinkQueues {
   largeReads: ParkedRead[];
 }
 
+/** Returns whether a sink can accept a response of this size class now. */
 export function canAccept(
   { sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity },
   isLarge: boolean,

@@ -16,7 +16,10 @@ const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
  */
 const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
 
-/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
+/**
+ * The budget of response bytes per event-loop turn. Further reads wait for the next turn, so that other work is not
+ * starved.
+ */
 const TURN_BYTES = 4 * 1024 * 1024;
 /** The per-turn budget for unparked reads, which are usually large. They are served after the other reads. */
 const LARGE_TURN_BYTES = 1024 * 1024;
@@ -32,7 +35,9 @@ const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
  * such as a wiped data directory, where lost keys would appear never to have existed.
  */
 export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): EraftError | null {
-  return multiRaft.membership.state === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', multiRaft.problem) : null;
+  return multiRaft.membership.state === 'identityMismatch'
+    ? new EraftError('ERAFT_IDENTITY_MISMATCH', multiRaft.problem)
+    : null;
 }
 
 /** A scan whose round has been confirmed and applied. */
@@ -42,8 +47,13 @@ interface ReadyScan {
 }
 
 /**
- * Executes the confirmed reads of all groups. It works in bounded steps, because a small request can produce a large
- * response. The reads of a client that is not consuming its responses are parked, so they do not delay other clients.
+ * Executes the reads of all groups against the storage engine, once their round (a batch of reads that share a
+ * ReadIndex request) is ready. Point reads that hit the cache complete synchronously. The others, and all scans, run on
+ * the engine's read threads.
+ *
+ * The executor works in bounded steps, because a small request can produce a large response. If a sink (a client's
+ * connection) has too much unsent data, its reads are parked: set aside until it drains, so that they do not delay
+ * other clients.
  */
 export class ReadExecutor {
   readonly #context: KvContext;
@@ -51,7 +61,7 @@ export class ReadExecutor {
   readonly #parkedBudget: RequestBudget;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
   readonly #scansBySink = new Map<ResponseSink, ReadyScan[]>();
-  #scansInFlight = 0; // on the read threads
+  #scansInFlight = 0; // the scans that are running on the read threads
   /**
    * The reads and scans in flight on the read threads. An array, because it is short and a Set would delay their
    * garbage collection (see base/number-map.ts).
@@ -97,7 +107,7 @@ export class ReadExecutor {
     const isUnparked = this.#unparkedRounds.length > 0;
     if (isUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
     if (this.#scansBySink.size > 0) this.#serveScans();
-    // At the limit, the next completion schedules a turn instead.
+    // At `ASYNC_READS_MAX` no turn is requested here, because the next read that completes requests one.
     if ((isUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
       this.#context.multiRaft.requestTurn();
   }
@@ -112,7 +122,10 @@ export class ReadExecutor {
     });
   }
 
-  /** Registers the callback that receives the result of a read, and returns its tag. */
+  /**
+   * Registers the callback that receives the result of a read. Returns its tag, the number by which the storage engine
+   * refers to the callback.
+   */
   registerCompletion(pending: PendingRequest, round: ReadRound): number {
     return this.#context.multiRaft.tags.register((status, bytes, start, end) => {
       const body = this.#smallOnlyBodies.size === 0 ? undefined : this.#smallOnlyBodies.get(pending);
@@ -227,8 +240,8 @@ export class ReadExecutor {
   }
 
   /**
-   * Skips leading reads that are abandoned or must be parked. Returns the slab offset at which the following run of
-   * executable reads ends.
+   * Selects the next run: consecutive reads that go to the storage engine in one call. Skips leading reads that are
+   * abandoned or must be parked. Returns the offset in the round's buffer (`slab`) at which the run ends.
    */
   #nextRunEnd(round: ReadRound, isUnparked: boolean): number {
     const { reads, slab } = round;
@@ -262,6 +275,10 @@ export class ReadExecutor {
     round.nextOffset += paddedReadBytes(length);
   }
 
+  /**
+   * Executes the round's reads up to the offset `end`, and responds to them. The engine returns a negative size if the
+   * output buffer is too small, and an empty result for a read that continues on a read thread.
+   */
   #readRun(round: ReadRound, end: number): void {
     const { stateMachine, multiRaft } = this.#context;
     const { id: group } = round.replica;
@@ -335,6 +352,7 @@ export class ReadExecutor {
     this.#parked.add(parked);
   }
 
+  /** Collects the parked reads that can continue into new rounds, one per replica and term. */
   #unpark(): void {
     const rounds: ReadRound[] = [];
     for (const { round: originalRound, scan, body, tag, pending } of this.#parked.takeReady()) {

@@ -18,21 +18,13 @@ import { RevisionWaits } from './revision-waits.js';
  */
 const ROUNDS_MAX = 64;
 
-// SAFETY: linearizable reads.
-// Claim:   a read sees every write that was acknowledged before the read was sent.
-// Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
-//          core returns an index once a quorum has confirmed this leader after the request (raft/leader.ts). The
-//          reads run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
-//          between, the result would still be correct. The read is rejected anyway, so that the argument does not
-//          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
-// Tested:  test/kv/linearizable.test.ts
 /** The state that the read queues of all groups share. */
 export interface SharedReadState {
   readonly executor: ReadExecutor;
   readonly readBudget: RequestBudget;
   /**
-   * The budget for reads that wait because of their client: for a requested revision, or for send capacity. It is
-   * separate, so that these reads cannot crowd out others.
+   * The budget for reads that wait because of their client: for a revision that it requested, or until it has consumed
+   * earlier responses. It is separate, so that these reads cannot crowd out others.
    */
   readonly parkedBudget: RequestBudget;
   /** Registers a read queue to be processed in every turn until it is idle. */
@@ -40,8 +32,18 @@ export interface SharedReadState {
 }
 
 /**
- * The point reads and scans of one group. They are batched per turn, confirmed by one ReadIndex round, and then
- * executed (reads/read-executor.ts).
+ * Queues the point reads and scans of one group. The linearizable reads of one event-loop turn form a round, which is
+ * confirmed by one ReadIndex request and then executed (read-executor.ts). Stale reads skip the confirmation, but may
+ * have to wait for a minimum revision.
+ *
+ * SAFETY: linearizable reads.
+ * Claim:   a read sees every write that was acknowledged before the read was sent.
+ * Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
+ *          core returns an index once a quorum has confirmed this leader after the request (raft/leader.ts). The reads
+ *          run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
+ *          between, the result would still be correct. The read is rejected anyway, so that the argument does not
+ *          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
+ * Tested:  test/kv/linearizable.test.ts
  */
 export class ReadQueue {
   readonly #shared: SharedReadState;
@@ -135,14 +137,14 @@ export class ReadQueue {
       this.#shared.executor.rejectNotLeader(round);
       return;
     }
-    this.#context.counters.readRounds++;
+    this.#context.counters.readIndexRounds++;
     this.#awaitingReadIndex.add(readId, round);
   }
 
   onRead(readId: number, index: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
-    if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been waiting for a free slot
+    if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been held back by `ROUNDS_MAX`
     round.readIndex = index;
     this.#confirmed.push(round);
   }
@@ -153,14 +155,14 @@ export class ReadQueue {
     if (this.#openRound !== null) this.#replica.schedule();
   }
 
-  /** Called once per tick. */
+  /** Drops the abandoned reads that wait for a revision. Called once per tick. */
   sweep(): void {
     this.#revisionWaits.sweep();
   }
 
   /**
-   * Passes the rounds that are ready to the executor, and requests an apply if reads are waiting for one. Returns
-   * whether it requested an apply.
+   * Passes the rounds that are ready to the executor. If reads are waiting for committed entries, asks the replica to
+   * apply them immediately, and returns true.
    */
   serve(): boolean {
     const replica = this.#replica;
@@ -173,7 +175,7 @@ export class ReadQueue {
       this.#confirmed.shift();
       this.#shared.executor.add(round);
     }
-    // A wait for a revision that is not in the log yet must not force frequent small apply batches.
+    // Stop if no read waits for anything that is in the log. Applying early would only cause many small RocksDB writes.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.isIdle) return false;
     replica.applyNow();

@@ -3,7 +3,7 @@ import type { Replica } from '../../multiraft/replica.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { PendingRequest } from '../pending-request.js';
 
-/** The size of the prefix of each read in the slab: a u32 length and a u32 tag. */
+/** The size of the prefix of each read in `ReadRound.slab`: a u32 length and a u32 tag. */
 export const READ_PREFIX_BYTES = 8;
 
 /** A request for a page of keys, or for a page of the change log. */
@@ -20,7 +20,10 @@ export interface PendingScan {
  */
 export class ReadRound {
   readonly replica: Replica<PendingRequest>;
-  /** The reads in the storage engine's format: a sequence of { length u32, tag u32, ReadBatch, padding to 8 bytes }. */
+  /**
+   * A pooled buffer with the point reads in the storage engine's format: a sequence of { length u32, tag u32,
+   * ReadBatch, padding to 8 bytes }. The tag identifies the callback that receives the result.
+   */
   readonly slab: Slab;
   readonly reads: PendingRequest[] = [];
   readonly scans: PendingScan[] = [];

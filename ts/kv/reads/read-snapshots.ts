@@ -13,8 +13,8 @@ interface OpenSnapshot {
 }
 
 /**
- * Tracks which client holds each read snapshot. Closes the snapshots of disconnected clients, and stops one client from
- * using up all slots.
+ * Tracks which client holds each read snapshot, a pinned RocksDB snapshot from which a scan reads all its pages. Closes
+ * the snapshots of disconnected clients, and stops one client from using up all `max` slots.
  */
 export class ReadSnapshotTracker {
   readonly #max: number;
@@ -22,6 +22,7 @@ export class ReadSnapshotTracker {
   readonly #clock: Clock;
   readonly #closeSnapshot: (snapshotId: number, group: number) => void;
   readonly #open = new Map<number, OpenSnapshot>();
+  /** The scans that have asked for a new read snapshot and have no response yet. */
   readonly #opening = new Set<PendingRequest>();
 
   /**
@@ -39,7 +40,7 @@ export class ReadSnapshotTracker {
    * Tracks a scan that uses a read snapshot.
    *
    * @param snapshotId - The id of an open read snapshot, or `SNAPSHOT.open` to open one.
-   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as remain free.
+   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as there are free slots.
    */
   trackScan(pending: PendingRequest, snapshotId: number): void {
     // A forwarding node has already applied this limit to its own clients.

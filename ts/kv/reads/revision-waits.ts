@@ -21,7 +21,12 @@ interface RevisionWait {
   readonly resume: () => void;
 }
 
-/** The stale reads of one group that wait for a revision. */
+/**
+ * The stale reads of one group that wait until the local replica has applied their `minRevision`.
+ *
+ * Revisions are counted per shard. A client may pass one from another shard, which this shard might never reach. So the
+ * leader is probed for its current revision, and the reads wait only for that one.
+ */
 export class RevisionWaits {
   readonly #context: KvContext;
   readonly #replica: Replica<PendingRequest>;
@@ -74,7 +79,8 @@ export class RevisionWaits {
     pending.timeoutReason = `node ${multiRaft.membership.id} has ${missing} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
-    if (this.#replica === multiRaft.group) return; // the store is unsplit, so the revision cannot be from another shard
+    // Only an unsplit store serves keys from the meta group (group 1), so the revision cannot be from another shard.
+    if (this.#replica === multiRaft.metaGroup) return;
     this.#unprobed.push(wait);
     if (minRevision > this.#replica.lastRevision) this.#probeLeader();
   }
@@ -122,8 +128,9 @@ export class RevisionWaits {
     );
   }
 
-  // SAFETY: a read may be served below its `minRevision`. That revision may come from another shard, and an idle shard
-  // would never reach it.
+  // Asks the leader for its revision, and lowers the `minRevision` of the waiting reads to it.
+  //
+  // SAFETY: a read may be served below the `minRevision` that it requested.
   // Claim:   the read still sees every write to its keys that was acknowledged before it arrived.
   // Why:     it waits for the revision returned by a linearizable probe. The probe is sent after the read arrived, and
   //          covers all keys of the local replica.

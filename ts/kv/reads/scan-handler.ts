@@ -21,7 +21,10 @@ export interface ScanHandlerDeps {
   readonly readSnapshotIdleMs: number;
 }
 
-/** Routes each page of a scan to the node that holds its read snapshot: this node or the leader. */
+/**
+ * Handles scan requests, each of which reads one page of keys. A scan may read all its pages from one read snapshot (a
+ * pinned RocksDB snapshot). Its pages are then routed to the node that holds the snapshot: this node or the leader.
+ */
 export class ScanHandler {
   readonly readSnapshots: ReadSnapshotTracker;
   readonly #deps: ScanHandlerDeps;
@@ -47,8 +50,8 @@ export class ScanHandler {
   }
 
   /**
-   * Handles a scan request. A page of an open read snapshot needs no ReadIndex round, because its contents were fixed
-   * when the snapshot was opened.
+   * Handles a scan request. A page of an open read snapshot needs no ReadIndex round and no minimum revision (-1),
+   * because its contents were fixed when the snapshot was opened.
    */
   handle(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
@@ -76,7 +79,10 @@ export class ScanHandler {
     pending.reply(encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, 0, EMPTY_BYTES));
   }
 
-  /** Handles a read snapshot that is not on this node. The leader opened it if the first page was forwarded. */
+  /**
+   * Called if the scan's read snapshot is not on this node. The leader has it if the first page was forwarded. Returns
+   * false if the request could not be forwarded.
+   */
   #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica: { raft } }: Shard): boolean {
     if (raft.role === 'leader' || raft.leader === 0) return false;
     return this.#deps.forwarder.forward(frame, pending, nodeOf(raft.leader));

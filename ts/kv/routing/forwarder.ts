@@ -27,6 +27,7 @@ interface ForwardedRequest {
 export class Forwarder {
   readonly #context: KvContext;
   readonly #inFlight = new NumberMap<ForwardedRequest>();
+  /** The ids in `#inFlight` that belong to watches. */
   readonly #watchIds = new Set<number>();
   #nextId: number;
   #sweepThreshold = 1024;
@@ -42,8 +43,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a copy of `frame`, or rejects the request if too many are in flight. Returns false if `target` is
-   * unreachable or its queue is full, in which case the request is untouched.
+   * Forwards a copy of `frame`, or rejects the request if too many are in flight. Watches may use only half of that
+   * limit. Returns false if `target` is unreachable or its queue is full, in which case the request is untouched.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
     const { network, multiRaft, clock, limits, counters } = this.#context;
@@ -62,7 +63,7 @@ export class Forwarder {
     this.#nextId += 1;
     this.#inFlight.add(request, { pending, target });
     if (pending.isWatch) this.#watchIds.add(request);
-    pending.dispatchState = 'in-doubt';
+    pending.dispatchState = 'dispatched';
     pending.releaseBudget();
     if (pending.kind !== FRAME.status) counters.forwarded++;
     multiRaft.requestNetworkFlush();

@@ -26,8 +26,10 @@ interface WaitingHello {
 }
 
 /**
- * Handles the client handshake. A Hello that arrives before the cluster has an id waits for it, because a client
- * without the id could not detect a different cluster at the same addresses later.
+ * Handles the client handshake: a Hello frame, to which the node responds with a Welcome frame.
+ *
+ * A new cluster has formed once it has applied the log entry that sets its id. A Hello that arrives earlier waits for
+ * the id, because a client without it could not detect a different cluster at the same addresses later.
  */
 export class HandshakeHandler {
   readonly #options: HandshakeOptions;
@@ -60,11 +62,11 @@ export class HandshakeHandler {
   }
 
   /**
-   * Requests an apply while the cluster id is unknown, because the entry that sets it may already be committed. Returns
-   * whether it requested one.
+   * While the cluster id is unknown, applies committed entries immediately, because one of them may set the id. Returns
+   * whether there were entries to apply.
    */
   requestApplyUntilFormed(): boolean {
-    const { membership, group } = this.#context.multiRaft;
+    const { membership, metaGroup: group } = this.#context.multiRaft;
     if (membership.clusterId !== '' || group.applier.isIdle) return false;
     group.applyNow();
     return true;

@@ -7,13 +7,16 @@ import type { Shard } from '../shard.js';
 import type { Forwarder } from './forwarder.js';
 import { PeerRequester } from './peer-requesters.js';
 
-// SAFETY: requests that were forwarded to a replica that is no longer the leader.
-// Claim:   a request is never forwarded in a cycle.
-// Why:     such a request is normally rejected. There are two exceptions. A replica that transferred its leadership in
-//          the previous term forwards it to the leader of the current term, so each further hop is in a later term. A
-//          request from a node without a replica is forwarded once more, by a node that has one.
-// Tested:  test/kv/leadership-transfer.test.ts
-/** Brings a request to the leader of a group that has a local replica. */
+/**
+ * Brings a request to the leader of a group that has a local replica.
+ *
+ * SAFETY: requests that were forwarded to a replica that is no longer the leader.
+ * Claim:   a request is never forwarded in a cycle.
+ * Why:     such a request is normally rejected. There are two exceptions. A replica that transferred its leadership in
+ *          the previous term forwards it to the leader of the current term, so each further hop is in a later term. A
+ *          request from a node without a replica is forwarded once more, by a node that has one.
+ * Tested:  test/kv/leadership-transfer.test.ts
+ */
 export class LeaderDispatcher {
   readonly #context: KvContext;
   readonly #forwarder: Forwarder;
@@ -25,7 +28,8 @@ export class LeaderDispatcher {
 
   /**
    * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
-   * during a leadership transfer, the request is queued.
+   * during a leadership transfer, the request is queued. A request whose sender expects this node to lead
+   * (`isLeaderOnly`) is normally rejected instead of forwarded.
    */
   dispatch(
     frame: Uint8Array,

@@ -5,6 +5,7 @@ import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Requester } from '../requester.js';
 
+/** Tells a client which node leads a group, so that it can connect to that node directly. */
 export interface LeaderHint {
   /** The leader's node id. Zero if no leader is known. */
   readonly id: ReplicaId;
@@ -16,7 +17,7 @@ export interface LeaderHint {
 
 export type LeaderListener = (leader: LeaderHint, endpoints: string) => void;
 
-/** Holds the current leader hint of one group, and sends it to clients and listeners. */
+/** Holds the current leader hint of one group, and sends it to clients and subscribers. */
 export class LeaderHints {
   readonly #nodeId: ReplicaId;
   readonly #group: number;
@@ -44,7 +45,7 @@ export class LeaderHints {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Updates the hint and notifies the listeners. Returns whether there is a new leader. */
+  /** Updates the hint and notifies the subscribers. Returns whether there is a new leader. */
   update(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
     const previousId = this.#leader.id;

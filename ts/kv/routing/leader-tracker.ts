@@ -12,7 +12,10 @@ interface LeaderTrackerOptions extends Pick<KvContext, 'multiRaft' | 'network' |
   readonly nodeId: number;
 }
 
-/** Tracks which leaders this node can reach, and keeps the leader hints for clients up to date. */
+/**
+ * Tracks which leaders this node can reach, and keeps the leader hints up to date. A hint tells clients the node id and
+ * address of a group's leader.
+ */
 export class LeaderTracker {
   readonly #options: LeaderTrackerOptions;
   readonly #shards: LocalShards;
@@ -25,14 +28,14 @@ export class LeaderTracker {
     this.#shards = shards;
   }
 
-  /** The leader hints of the meta group, to which all nodes belong. */
+  /** The leader hints of the meta group, which stores the cluster's metadata and to which all nodes belong. */
   get metaGroupHints(): LeaderHints {
     return this.#shards.metaShard.leaderHints;
   }
 
   /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
   get canReachAnyLeader(): boolean {
-    const { shardMap, group: metaReplica } = this.#options.multiRaft;
+    const { shardMap, metaGroup: metaReplica } = this.#options.multiRaft;
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#options.nodeId || this.#options.network.connected(id)) return true;
@@ -41,10 +44,10 @@ export class LeaderTracker {
 
   /** Explains why the meta group has no leader. */
   get noLeaderReason(): string {
-    return explainNoLeader(this.#options, this.#options.multiRaft.group) ?? 'a leader has just been elected';
+    return explainNoLeader(this.#options, this.#options.multiRaft.metaGroup) ?? 'a leader has just been elected';
   }
 
-  /** Returns whether the store is split and the shard of `key` has no known leader. */
+  /** Returns whether the store is split into shards and the shard of `key` has no known leader. */
   isShardLeaderless(key: Bytes): boolean {
     const { shardMap } = this.#options.multiRaft;
     return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
@@ -77,7 +80,10 @@ export class LeaderTracker {
     return notLeaderError({ id, address: this.addressOf(id) }, this.#options.nodeId, group);
   }
 
-  /** Recomputes the shard's leader hint and endpoints. */
+  /**
+   * Recomputes the shard's leader hint and the list of client addresses. A node that has been removed from the cluster
+   * knows no leader, so its hint names another member instead.
+   */
   refreshHints({ replica, leaderHints }: Shard): void {
     const { membership, membershipState } = this.#options.multiRaft;
     const transferee = nodeOf(replica.raft.lastTransferee);

@@ -19,8 +19,8 @@ export class LeaderWaitQueue {
 
   /**
    * @param budget - The node-wide budget for requests that wait for a leader.
-   * @param onEnqueue - Called when a request is queued. The owner must then call `sweep` and `release` periodically
-   *   until the queue is empty.
+   * @param onEnqueue - Called when a request is queued. The queue's user must then call `sweep` and `release`
+   *   periodically until the queue is empty.
    */
   constructor(context: KvContext, budget: RequestBudget, onEnqueue: () => void = () => undefined) {
     this.#context = context;

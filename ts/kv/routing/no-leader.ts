@@ -29,7 +29,7 @@ export function explainNoLeader(
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
-    const isMetaGroup = group === multiRaft.group.id;
+    const isMetaGroup = group === multiRaft.metaGroup.id;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
     const recoveryCommand =
       multiRaft.shardMap.find(group)?.system === true
@@ -40,14 +40,14 @@ export function explainNoLeader(
       : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
     return `${problem}: a quorum needs ${quorum} of ${length} nodes, but this node cannot reach ${unreachableList}. ${advice}`;
   }
-  if (multiRaft.membership.state === 'blank' && unreachable.length > 0) {
+  if (multiRaft.membership.state === 'uninitialized' && unreachable.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }
   if (unreachable.length === 0) return 'there is no leader yet: an election is in progress';
   return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${unreachableList}`;
 }
 
-/** Like `explainNoLeader`, for a shard that has no local replica. Uses the shard map. */
+/** Like `explainNoLeader`, for a shard that has no local replica. Uses this node's cached map of all shards. */
 export function explainNoRemoteLeader(nodeView: NodeView, group: number): string | undefined {
   const { leader = 0, nodes = [] } = nodeView.multiRaft.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;

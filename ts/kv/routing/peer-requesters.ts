@@ -1,4 +1,5 @@
-// The receiving side of forwarder.ts: requesters that represent the requests which a peer has forwarded to this node.
+// The receiving side of forwarder.ts. Each request that a peer has forwarded to this node gets a `Requester`, which
+// sends the response back to that peer.
 import { MiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
@@ -30,7 +31,7 @@ export class PeerRequesters {
   }
 }
 
-/** The sink for all requests that one peer has forwarded. Their responses share one connection. */
+/** The destination of all responses to one forwarding peer. They share one connection, and so its backpressure. */
 class PeerSink implements ResponseSink {
   readonly node: number;
   readonly #context: KvContext;

@@ -15,7 +15,7 @@ export class RemoteShardRouter {
   readonly #budget: RequestBudget;
   readonly #addressOf: (node: number) => string;
   readonly #queues = new Map<number, LeaderWaitQueue>();
-  /** The last leader hint that was sent to each requester, by group. */
+  /** For each requester and group, the node that the last leader hint named. */
   readonly #sentHints = new WeakMap<Requester, Map<number, number>>();
 
   /**
@@ -29,6 +29,7 @@ export class RemoteShardRouter {
     this.#addressOf = addressOf;
   }
 
+  /** Forwards or queues a request. A watch is never queued: it is rejected, so that the client tries another node. */
   route(frame: Uint8Array, pending: PendingRequest): void {
     if (pending.isWatch) {
       if (!this.#tryForward(frame, pending)) this.#context.rejectNotLeader(pending);

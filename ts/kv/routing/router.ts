@@ -45,7 +45,10 @@ export interface RouterDeps extends ScanHandlerDeps {
   readonly users: UserHandler;
 }
 
-/** The frame kinds that concern the whole cluster. They go to the meta group, whatever group their header names. */
+/**
+ * The frame kinds that concern the whole cluster. Whatever group their header names, they go to the meta group, which
+ * stores the cluster's metadata and has a replica on every node.
+ */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
@@ -53,7 +56,10 @@ const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
 const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
-/** Routes each client frame to a local handler, to the leader, or to a queue. */
+/**
+ * Routes each request frame to a local handler, to the leader of its Raft group, or to a queue where it waits for a
+ * leader. Every request passes through here: from clients, from forwarding peers, and from this node itself.
+ */
 export class Router {
   readonly #deps: RouterDeps;
   readonly #leaderDispatcher: LeaderDispatcher;
@@ -82,7 +88,8 @@ export class Router {
   /**
    * Handles a frame from a client.
    *
-   * @param isInternal - True if this node itself sent the frame, which allows transaction steps.
+   * @param isInternal - True if this node itself sent the frame. Only nodes may send the two-phase commit steps of
+   *   cross-shard transactions.
    */
   handle(frame: Uint8Array, requester: Requester, isInternal = false): void {
     let header: FrameHeader;
@@ -96,11 +103,11 @@ export class Router {
         );
       }
       header = readFrameHeader(frame);
-      if (header.kind === FRAME.write && !isInternal && decodeBatchKind(frameBody(frame)) === 'loan')
+      if (header.kind === FRAME.write && !isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
         throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
       const request = frame.length >= 12 ? readRequestId(frame) : 0;
-      requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.group.id, request));
+      requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaGroup.id, request));
       return;
     }
     const pending = this.#createPending(requester, header, header.deadlineMs);
@@ -173,7 +180,7 @@ export class Router {
       const { shards, multiRaft, context } = this.#deps;
       if (rejectIfStaleRoute(context, frame, pending)) return;
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
-      const metaGroup = multiRaft.group.id;
+      const metaGroup = multiRaft.metaGroup.id;
       const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
       // A replica that is still waiting for its initial data cannot serve requests.
       const isLocal = shard !== undefined && (shard.replica.id === metaGroup || shard.replica.applier.applied > 0);
@@ -189,8 +196,8 @@ export class Router {
   }
 
   /**
-   * Routes a request to a node that has a replica of the group. A leader-only request is rejected instead, so that its
-   * sender refreshes its route.
+   * Routes a request to a node that has a replica of the group. If the sender expected this node to be the leader, the
+   * request is rejected instead, so that the sender refreshes its route.
    */
   #routeToRemoteShard(frame: Uint8Array, pending: PendingRequest): void {
     if (pending.isLeaderOnly) this.#deps.context.rejectNotLeader(pending);
@@ -258,20 +265,20 @@ export class Router {
   }
 
   /**
-   * Forwards only probe requests. A forwarded request appears to come from a peer, so forwarding the others would let a
-   * client reach the peer-only steps.
+   * Routes a cross-shard snapshot request. Only the probe step is forwarded to the shard's leader. A forwarded request
+   * appears to come from a peer, so forwarding other types would let a client run the steps that only nodes may run.
    */
   #onCrossShardSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard | undefined): void {
     const request = decodeCrossShardSnapshotRequest(frameBody(frame));
     const handleLocally = (): void => this.#deps.crossShardSnapshots.handle(request, pending);
-    if (request.type !== 'look') handleLocally();
+    if (request.type !== 'probe') handleLocally();
     else if (shard === undefined) this.#routeToRemoteShard(frame, pending);
     else this.#leaderDispatcher.dispatch(frame, pending, shard, handleLocally);
   }
 
   /**
-   * Any replica with a working disk can serve a watch. The cluster id is checked first, because a cursor from another
-   * cluster may name a group that does not exist.
+   * Routes a watch, which any replica with a working disk can serve. The cluster id is checked first, because a watch
+   * cursor (the position from which it resumes) from another cluster may name a group that does not exist.
    */
   #onWatch(frame: Uint8Array, pending: PendingRequest, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
@@ -289,7 +296,8 @@ export class Router {
   }
 
   /**
-   * Routes a backup request to the node that is producing the backup, because a client may switch nodes between parts.
+   * Routes a backup request to the node that is producing the backup, because a client may switch nodes between chunks.
+   * Node zero means that any node may start the backup.
    */
   #onBackup(frame: Uint8Array, pending: PendingRequest): void {
     const request = decodeBackupRequest(frameBody(frame));
@@ -300,6 +308,7 @@ export class Router {
     }
   }
 
+  /** Responds to a peer with this node's compaction result, and to a client with the results of all nodes. */
   #onCompact(frame: Uint8Array, pending: PendingRequest): void {
     const job = decodeCompactRequest(frameBody(frame));
     const { compactions } = this.#deps;
@@ -317,6 +326,7 @@ export class Router {
     return Math.max(1, (pending.deadline - this.#deps.context.clock.now()) / 2);
   }
 
+  /** Responds to a peer with this node's status, and to a client with the status of all nodes. */
   #onStatus(pending: PendingRequest): void {
     const { group, requestId } = pending;
     const respond = (status: unknown): void =>

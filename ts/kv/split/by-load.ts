@@ -13,7 +13,10 @@ const SAMPLE_MIN = 16;
  */
 const CROSS_SHARD_FRACTION_MAX = 0.1;
 
-/** Measures one shard's load in periods, and decides whether and where to split it. */
+/**
+ * Measures one shard's load in consecutive periods, and decides whether and where to split it. While the load exceeds
+ * the limit, it samples the keys of operations to find a key that divides the load evenly.
+ */
 export class LoadSplitCheck {
   readonly #meter: LoadMeter;
   readonly #containsKey: (key: string) => boolean;
@@ -43,7 +46,7 @@ export class LoadSplitCheck {
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
     const currentSample = this.#meter.finishSample().flatMap((span) => {
-      // A transaction may include keys of other shards.
+      // A transaction may include keys of other shards, so keep only the bounds that are in this shard.
       const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
       return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
     });

@@ -10,7 +10,7 @@ import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.
  * smaller, the estimate never rules out a scan.
  */
 const MEMTABLE_SLACK_BYTES = 64 * MiB;
-/** The distance between candidate split keys, as a fraction of the size limit. */
+/** The scan proceeds in spans of this fraction of the size limit. The end of each span is a candidate split key. */
 const SPAN_FRACTION = 1 / 64;
 /** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
 const SCAN_FACTOR_MAX = 1.5;
@@ -20,24 +20,30 @@ const RESCAN_GROWTH_FRACTION = 1 / 4;
 const THROTTLE_FACTOR = 3;
 const THROTTLE_MS_MAX = 100;
 
-/** RocksDB's size estimate, and the written bytes that the load meter has counted. */
+/** Two cheap signs of growth, in bytes: RocksDB's size estimate, and the total size of the writes to the shard. */
 interface SizeIndicators {
   readonly estimate: number;
   readonly written: number;
 }
 
-// SAFETY: shards are never merged, and the size estimate includes dead data until RocksDB compacts it.
-// Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
-//          measured.
-// Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
-// Tested:  test/scenarios/shards/auto-split.test.ts
-/** Measures one shard's size, and decides whether and where to split it. */
+/**
+ * Measures one shard's size, and decides whether and where to split it.
+ *
+ * SAFETY: shards are never merged, and the size estimate includes dead data until RocksDB compacts it.
+ * Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
+ *          measured.
+ * Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
+ * Tested:  test/scenarios/shards/auto-split.test.ts
+ */
 export class SizeSplitCheck {
   readonly #context: KvContext;
   readonly #group: number;
   readonly #meter: LoadMeter;
   readonly #limit: number;
-  /** The values at the last two checks. Writes that were counted after the earlier check may not be applied yet. */
+  /**
+   * The values at the last two checks, oldest first. A scan uses the older `written` as its baseline, because later
+   * writes may not be applied yet.
+   */
   #recentIndicators: readonly [SizeIndicators, SizeIndicators];
   /** A new scan is due when either indicator reaches its value here. */
   #rescanThreshold: SizeIndicators = { estimate: 0, written: 0 };
@@ -52,14 +58,16 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Returns `small` if the shard is clearly within the limit, `known` if it has changed too little since the last scan,
-   * and `due` if it needs a scan.
+   * Returns `small` if the shard is clearly within the limit, `unchanged` if it has changed too little since the last scan,
+   * and `scanDue` if it needs a scan.
    */
-  checkEstimate(estimate: number): 'small' | 'known' | 'due' {
+  checkEstimate(estimate: number): 'small' | 'unchanged' | 'scanDue' {
     const written = this.#meter.writtenBytes;
     this.#recentIndicators = [this.#recentIndicators[1], { estimate, written }];
     if (estimate + MEMTABLE_SLACK_BYTES < this.#limit) return 'small';
-    return written >= this.#rescanThreshold.written || estimate >= this.#rescanThreshold.estimate ? 'due' : 'known';
+    return written >= this.#rescanThreshold.written || estimate >= this.#rescanThreshold.estimate
+      ? 'scanDue'
+      : 'unchanged';
   }
 
   /**

@@ -20,8 +20,8 @@ const SAMPLE_SIZE = 200;
 const NEVER = Number.POSITIVE_INFINITY;
 
 /**
- * Counts the operations that a shard's leader receives, at the cost of one addition per frame. Keys are decoded only
- * for the few frames that are sampled.
+ * Counts the operations that a shard's leader receives, and samples their keys, for splitting by load (by-load.ts).
+ * Counting costs one addition per request frame. Keys are decoded only for the few frames that are sampled.
  */
 export class LoadMeter {
   operations = 0;
@@ -85,6 +85,7 @@ export class LoadMeter {
   }
 }
 
+/** Returns the smallest key if `direction` is -1, and the largest if it is 1. */
 function extremeKey(keys: readonly Uint8Array[], direction: number): string {
   return toLatin1(keys.reduce((a, b) => (Buffer.compare(a, b) === direction ? a : b)).subarray(0, LIMITS.keyBytesMax));
 }
@@ -98,6 +99,7 @@ const decodeScanOperations: OperationDecoder = (body) => {
   return [[start.length > 0 ? start : SMALLEST_KEY]];
 };
 
+/** A command and its sub-commands, such as a transaction, count as one operation. `parts` is their number. */
 const decodeWriteOperations: OperationDecoder = (frame) => {
   const operations: Uint8Array[][] = [];
   let subcommandsLeft = 0;

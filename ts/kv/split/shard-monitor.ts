@@ -20,8 +20,8 @@ import type { SplitDecision } from './split-key.js';
 const REJECTIONS_PER_RESCAN = 100;
 
 /**
- * Tracks the size and load of one shard on its leader, and requests splits. It is valid for one term, one key range and
- * one set of split limits.
+ * Tracks the size and load of one shard on its leader, and requests splits from the placement controller, which decides
+ * on all splits and moves in the cluster. A monitor is valid for one term, one key range and one set of split limits.
  */
 export class ShardSplitMonitor {
   readonly #context: KvContext;
@@ -32,6 +32,7 @@ export class ShardSplitMonitor {
   readonly #limits: SplitLimits;
   readonly #loadCheck: LoadSplitCheck;
   readonly #sizeCheck: SizeSplitCheck | null;
+  /** For each limit (size or load) that the shard exceeds, the reason why it has not been split. */
   readonly #blockedSplits = new Map<ExceededLimit['by'], BlockedSplit>();
   /**
    * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
@@ -77,7 +78,7 @@ export class ShardSplitMonitor {
   isSizeScanDue(now: number, estimate: number): boolean {
     const sizeState = this.#sizeCheck?.checkEstimate(estimate);
     if (sizeState === 'small') this.#blockedSplits.delete('size');
-    return sizeState === 'due' && (this.#rejectedAt === null || now - this.#rejectedAt >= this.#periodMs);
+    return sizeState === 'scanDue' && (this.#rejectedAt === null || now - this.#rejectedAt >= this.#periodMs);
   }
 
   /**
@@ -121,7 +122,7 @@ export class ShardSplitMonitor {
     try {
       await requestBody(
         this.#context.submit,
-        encodePlacementRequest({ type: 'outgrown', ...excess, ...keys }),
+        encodePlacementRequest({ type: 'autoSplit', ...excess, ...keys }),
         FRAME.configuration,
       );
       return '';

@@ -1,3 +1,4 @@
+/** A key, and the amount of data or load that lies between the previous key and this one. */
 export interface WeightedKey {
   readonly key: string;
   readonly weight: number;
@@ -34,6 +35,7 @@ export function findSplitKey(keys: readonly WeightedKey[]): string | undefined {
   )?.key;
 }
 
+/** Returns the shortest prefix of `upper` that sorts after `lower`. */
 function shortestSeparator(lower: string, upper: string): string {
   let commonLength = 0;
   while (lower[commonLength] === upper[commonLength]) commonLength++;

@@ -1,5 +1,5 @@
 // Automatic shard splitting. A shard's leader measures it, chooses a split key, and requests the split from the
-// placement controller, which may reject it (ts/placement/split-rules.ts).
+// cluster's placement controller, which may reject it (ts/placement/split-rules.ts).
 //
 // - shard-monitor.ts: monitors one shard.
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
@@ -10,7 +10,7 @@ import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { ShardSplitMonitor } from './shard-monitor.js';
 
-/** How many times each shard is checked within `splitAfterMs`. */
+/** How many times each shard is checked within `splitAfterMs`, the time for which it must be overloaded to be split. */
 const CHECKS_PER_SPLIT_DELAY = 30;
 const CHECKS_PER_TICK_MAX = 16;
 const BLOCKED_SPLITS_LISTED_MAX = 32;

@@ -59,7 +59,7 @@ export class Counters {
   leaderChanges = 0;
   reads = 0;
   readKeys = 0;
-  readRounds = 0;
+  readIndexRounds = 0;
   scans = 0;
   forwarded = 0;
   forwardsReceived = 0;
@@ -84,7 +84,10 @@ export interface PeerMetrics {
   readonly refused: number;
 }
 
-/** A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. */
+/**
+ * A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. The role, term,
+ * leader, indexes and revision are those of the meta group, the Raft group to which all nodes belong.
+ */
 export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
   readonly role: string;
   readonly term: number;
@@ -94,10 +97,11 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly lastIndex: number;
   readonly revision: number;
   /** The number of shards that have an initialized replica on this node. */
-  readonly shardsHeld: number;
+  readonly shardReplicas: number;
   readonly shardsLed: number;
+  /** The number of local replicas that have no known leader or lag behind it. */
   readonly shardsBehind: number;
-  /** The number of those shards that have no known leader. Zero in an unsplit store. */
+  /** The number of local shards that have no known leader. Zero until the store is first split. */
   readonly shardsLeaderless: number;
   readonly logBytes: number;
   readonly storeBytes: number;
@@ -105,8 +109,9 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly diskFull: 0 | 1;
   /** One while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;
+  /** How long the WAL fsync in progress has been running. */
   readonly syncPendingSeconds: number;
-  /** Cumulative: the time that the event loop has spent busy polling. */
+  /** Cumulative: the time that the event loop has spent spinning instead of sleeping. */
   readonly busyPollSeconds: number;
   /**
    * Cumulative: the log entries proposed on this node. The next three fields count their batches, commands and bytes.
@@ -121,13 +126,17 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly leaderChanges: number;
   readonly reads: number;
   readonly readKeys: number;
-  readonly readRounds: number;
+  /** The number of ReadIndex requests. Each confirms a batch of linearizable reads. */
+  readonly readIndexRounds: number;
   readonly scans: number;
   readonly forwarded: number;
   readonly forwardsReceived: number;
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
   readonly proposalsInFlight: number;
-  /** The two-phase commit steps in flight. The cross-shard batches themselves count in `proposalsInFlight`. */
+  /**
+   * The two-phase commit steps of cross-shard transactions in flight. The transactions themselves count in
+   * `proposalsInFlight`.
+   */
   readonly txnStepsInFlight: number;
   readonly readsWaiting: number;
   /** The watches and lock waiters on this node. A watch counts once for each of its shards. */

@@ -6,11 +6,9 @@ import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 
-/**
- * Limits the shard list, so that the status fits in one frame. In JSON a key byte takes up to six bytes, and a shard's
- * other fields about 200.
- */
+/** Limits the shard list, so that the status fits in one frame. */
 const LIST_BYTES_MAX = 2 * MiB;
+/** A shard is listed with two keys, at up to six bytes of JSON per key byte, and about 200 bytes of other fields. */
 const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
 /** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
@@ -38,7 +36,7 @@ export function listShards(shardMap: ShardMapCache): {
 }
 
 export interface LocalShardCounts {
-  readonly shardsHeld: number;
+  readonly shardReplicas: number;
   readonly shardsLed: number;
   readonly shardsBehind: number;
 }
@@ -47,15 +45,15 @@ export interface LocalShardCounts {
 const APPLY_LAG_MAX = 100;
 
 /**
- * Counts the shards that this node holds, leads, and lags behind in. After the first split, the meta group no longer
- * counts as a shard that it holds.
+ * Counts the shards that this node holds, leads, and lags behind in. The meta group (group 1) counts as a held shard
+ * only until the first split, after which it has no user keys.
  */
 export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
-  const metaGroup = multiRaft.group.id;
-  const initialized = multiRaft.groups.filter(
+  const metaGroup = multiRaft.metaGroup.id;
+  const initialized = multiRaft.replicas.filter(
     ({ id, applier }) => applier.applied > 0 && (id !== metaGroup || stateMachine.keyRange(id)?.system === false),
   );
-  const lagging = multiRaft.groups.filter(({ id, raft, applier }) => {
+  const lagging = multiRaft.replicas.filter(({ id, raft, applier }) => {
     return (
       raft.leader === 0 ||
       raft.installing ||
@@ -64,7 +62,7 @@ export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMach
     );
   });
   return {
-    shardsHeld: initialized.length,
+    shardReplicas: initialized.length,
     shardsLed: initialized.filter(({ raft }) => raft.role === 'leader').length,
     shardsBehind: lagging.length,
   };

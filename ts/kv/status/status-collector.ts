@@ -24,9 +24,12 @@ type ShardProblemsProvider = () => Pick<NodeStatus, 'blockedSplits' | 'blockedTr
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
 export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number) => boolean;
 
-/** Builds this node's status, and collects the status of its peers. */
+/**
+ * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group,
+ * the Raft group to which all nodes belong.
+ */
 export class StatusCollector {
-  /** Returns the fields that a listener adds to the status. */
+  /** Returns additional status fields, which the server supplies. */
   extraFields: () => object = () => ({});
   readonly #options: KvServiceOptions;
   readonly #sendToPeer: SendToPeer;
@@ -54,13 +57,13 @@ export class StatusCollector {
     const { multiRaft } = this.#options;
     if (this.#failed) return 'failed';
     const { membershipState } = multiRaft;
-    if (membershipState !== 'member') return membershipState === 'stranger' ? 'unknown' : membershipState;
-    return multiRaft.group.raft.role;
+    if (membershipState !== 'member') return membershipState;
+    return multiRaft.metaGroup.raft.role;
   }
 
   localStatus(): NodeStatus {
     const { multiRaft, stateMachine, nodeId, version } = this.#options;
-    const { raft, applier } = multiRaft.group;
+    const { raft, applier } = multiRaft.metaGroup;
     const { logBytes, storeBytes, diskFull } = multiRaft.progress;
     const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
     const { statusNote } = multiRaft;
@@ -77,15 +80,15 @@ export class StatusCollector {
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
       firstIndex: raft.firstIndex,
-      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.group.id),
+      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.metaGroup.id),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: multiRaft.groups.some((group) => group.raft.installing),
+      installing: multiRaft.replicas.some((group) => group.raft.installing),
       diskFull,
       ...(this.#isStorageClosed
-        ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 }
+        ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(multiRaft, stateMachine)),
       uid: multiRaft.membership.uid,
       version,
@@ -98,7 +101,10 @@ export class StatusCollector {
     };
   }
 
-  /** Returns the local status plus vital signs and shard problems, as it appears in the cluster status. */
+  /**
+   * Returns the local status plus health measurements and blocked splits and transactions, as it appears in the cluster
+   * status.
+   */
   detailedStatus(): NodeStatus {
     const vitals = this.#isStorageClosed ? undefined : this.#options.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#shardProblems();
@@ -137,9 +143,9 @@ export class StatusCollector {
   async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
     const { multiRaft, nodeId } = this.#options;
     const nodes = await this.nodeStatuses(timeoutMs);
-    const { leader } = multiRaft.group.raft;
+    const { leader } = multiRaft.metaGroup.raft;
     const { clusterId, conf } = multiRaft.membership;
-    const isSplit = multiRaft.shardMap.find(multiRaft.group.id)?.system === true;
+    const isSplit = multiRaft.shardMap.find(multiRaft.metaGroup.id)?.system === true;
     const shards = isSplit ? listShards(multiRaft.shardMap) : {};
     const { learners } = confStateOf(conf);
     return {
@@ -156,7 +162,7 @@ export class StatusCollector {
 
   #peerStatuses(): PeerStatus[] {
     const { multiRaft, nodeId, network } = this.#options;
-    const progress = new Map(multiRaft.group.raft.progress().map((entry) => [entry.id, entry]));
+    const progress = new Map(multiRaft.metaGroup.raft.progress().map((entry) => [entry.id, entry]));
     return multiRaft.membership.ids
       .filter((id) => id !== nodeId)
       .map((id) => {
@@ -180,8 +186,9 @@ export class StatusCollector {
   }
 
   /**
-   * Fetches a peer's status, and estimates its clock skew. The peer read its clock between request and response, so
-   * only the distance from that interval counts as skew. Network delay therefore causes no false alarm.
+   * Fetches a peer's status, and estimates its clock skew. The peer read its clock at some time between the request and
+   * the response. Only the amount by which its reading lies outside that interval counts as skew, so network delay
+   * causes no false alarm.
    */
   async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
     const { vitals } = this.#options;
@@ -203,7 +210,7 @@ export class StatusCollector {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       const isSent = this.#sendToPeer(
-        encodeFrame(FRAME.status, multiRaft.group.id, 0, 0, EMPTY_BYTES),
+        encodeFrame(FRAME.status, multiRaft.metaGroup.id, 0, 0, EMPTY_BYTES),
         { alive: true, reply },
         id,
         timeoutMs,

@@ -7,7 +7,8 @@ import type { TlsStatus } from '../../tls/status.js';
 export type { NodeRole, PeerStatus };
 
 /**
- * The status of one node. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
+ * The status of one node. Its role, term, leader, indexes and revision are those of the meta group, the Raft group to
+ * which all nodes belong. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
  */
 export interface NodeStatus {
   readonly id: ReplicaId;
@@ -32,27 +33,32 @@ export interface NodeStatus {
   readonly installing: boolean;
   readonly diskFull: boolean;
   /** The number of shards that have an initialized replica on the node. */
-  readonly shardsHeld: number;
+  readonly shardReplicas: number;
   readonly shardsLed: number;
   /** The number of the node's replicas that have no known leader or lag behind it. */
   readonly shardsBehind: number;
+  /** The shards that the node leads and that exceed a split limit but cannot be split. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
-   * The shards that the node leads and in which keys have been locked for seconds by a transaction of the shard
-   * `coordinator`.
+   * The shards that the node leads and whose keys a cross-shard transaction has kept locked for seconds. `coordinator`
+   * is the shard that runs the transaction.
    */
   readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
+  /** The random id of the node's data directory. */
   readonly uid: string;
   readonly version: string;
-  /** The highest feature level that the node supports. */
+  /** The highest feature level (the cluster version, in etcd's terms) that the node supports. */
   readonly featureLevelMax: number;
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
   /** Absent without access control. */
   readonly auth?: true;
+  /** A warning for the operator, such as the reason why the node does not participate. */
   readonly problem?: string;
   readonly peers: readonly PeerStatus[];
+  /** Health measurements for `eraft doctor`. */
   readonly vitals?: Vitals;
+  /** How far the node's wall clock is ahead of the clock of the node that collected the status. */
   readonly clockAheadMs?: number;
   /** Newer nodes may report additional fields. */
   readonly [field: string]: unknown;
@@ -62,12 +68,13 @@ export interface ClusterStatus {
   /** Empty until the cluster has formed. */
   readonly clusterId: string;
   readonly leader: ReplicaId | null;
+  /** The node that collected this status. */
   readonly answeredBy?: ReplicaId;
   readonly featureLevel: number;
   readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote. */
   readonly learners?: readonly ReplicaId[];
-  /** Present only after the first split. */
+  /** Present only after the store has first been split into shards. */
   readonly shards?: readonly ShardStatus[];
   readonly shardCount?: number;
   readonly splitLimits?: SplitLimits;
@@ -76,7 +83,7 @@ export interface ClusterStatus {
 export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {
   const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
   const sizes = { logBytes: 0, storeBytes: 0, snapshotBytes: 0, snapshotIndex: 0, installing: false, diskFull: false };
-  const shards = { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 };
+  const shards = { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
   const identity = {
     id,
     address,

@@ -9,6 +9,7 @@ import type { KvContext } from '../context.js';
 const SAMPLE_INTERVAL_MS = 60_000;
 /** The window over which fsync latency and elections are reported. */
 const RECENT_WINDOW_MS = 5 * SAMPLE_INTERVAL_MS;
+/** With fewer fsyncs in the window, the latency is averaged over the whole uptime instead. */
 const RECENT_SYNCS_MIN = 10;
 const RESOURCE_POLL_MS = 4_000;
 const LAGS_MAX = 64;
@@ -46,7 +47,7 @@ export class VitalSigns {
   read(): Vitals {
     const { multiRaft, clock, counters, storage } = this.#deps;
     const { syncCount, syncMicros } = storage.stats();
-    const now = { at: clock.now(), term: multiRaft.group.raft.term, syncCount, syncMicros };
+    const now = { at: clock.now(), term: multiRaft.metaGroup.raft.term, syncCount, syncMicros };
     const oldestSample = this.#recordSample(now);
     const baseline =
       syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
@@ -75,7 +76,7 @@ export class VitalSigns {
     return this.#resourceUsage;
   }
 
-  /** Records `now` if a sample is due. Returns the oldest sample within the recent window. */
+  /** Keeps `sample` if the last kept one is old enough. Returns the oldest sample within the recent window. */
   #recordSample(now: CounterSample): CounterSample {
     this.#samples = this.#samples.filter(({ at }) => now.at - at <= RECENT_WINDOW_MS);
     if (this.#samples.every(({ at }) => now.at - at >= SAMPLE_INTERVAL_MS)) this.#samples.push(now);
@@ -84,7 +85,7 @@ export class VitalSigns {
 
   #followerLags(): FollowerLag[] {
     const lags: FollowerLag[] = [];
-    for (const { id: shard, raft } of this.#deps.multiRaft.groups) {
+    for (const { id: shard, raft } of this.#deps.multiRaft.replicas) {
       for (const { id, match, state } of raft.progress()) {
         const snapshot = state === 'snapshot';
         // A match index of zero means that the follower has not responded yet, so its lag is unknown.

@@ -1,5 +1,5 @@
-// Reads and writes that the state machine rejected because a key is locked. They are retried when the lock is resolved,
-// before another transaction can lock the key.
+// Reads and writes that the state machine rejected because a cross-shard transaction has locked one of their keys (see
+// transactions.ts). They are retried when the lock is released, before another transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
 import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
@@ -31,8 +31,8 @@ export class BlockedRequests {
   readonly #deps: TxnDeps;
   readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
-   * The last blocked request of each session. The session's later batches are rejected with a sequence gap, and must
-   * wait for the same locks.
+   * The last blocked request of each session. A session numbers one client's write batches, so the state machine
+   * rejects the batches after a blocked one as out of sequence. They must wait for the same locks.
    */
   readonly #lastBySession = new Map<number, LockRequest>();
 
@@ -52,7 +52,7 @@ export class BlockedRequests {
   }
 
   #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
-    if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LENT';
+    if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LOCKED';
     const status = batchStatusOf(response);
     return (
       status === BATCH_STATUS.blocked ||
@@ -70,7 +70,7 @@ export class BlockedRequests {
       blockedAt: context.clock.now(),
       rejection: copySlice(rejection, 0, rejection.length),
     });
-    pending.dispatchState = 'held';
+    pending.dispatchState = 'queued';
     pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
     pending.interceptReply = () => {
       this.#remove(pending);
@@ -94,6 +94,7 @@ export class BlockedRequests {
     this.#deps.lockQueue.remove(blocked.lockRequest);
   }
 
+  /** Gives up on the requests that have waited for `WAIT_MS_MAX`, and sends them their original rejection. */
   sweep(now: number): void {
     for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
       if (now - blockedAt < WAIT_MS_MAX) return;
@@ -103,10 +104,12 @@ export class BlockedRequests {
   }
 }
 
+/** Returns the session of a write. Zero for a read, or for a write without a session. */
 function sessionOf(frame: Uint8Array): number {
   return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
 }
 
+/** Returns a non-exclusive lock request for the keys and ranges of a read, scan or write. */
 function lockRequestOf(frame: Uint8Array): LockRequest {
   const body = frameBody(frame);
   const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];

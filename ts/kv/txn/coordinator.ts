@@ -1,5 +1,8 @@
-// The coordinator's side of cross-shard transactions. Batches queue up while the keys of earlier batches are being
-// locked, and then share one lock attempt.
+// The coordinator's side of cross-shard transactions (see transactions.ts for the steps). The coordinator is the shard
+// that executes a transaction in its own log, after it has locked and imported the keys from the other shards.
+//
+// Transactions arrive in batches, each of which is one client write frame. Batches queue up while the keys of earlier
+// batches are being locked, and then share one lock attempt.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
@@ -26,6 +29,7 @@ const RETRY_MS_MAX = 50;
 interface CrossShardBatch {
   readonly frame: Uint8Array;
   readonly pending: PendingRequest;
+  /** Identifies the client, whose batches must be applied in order. Zero if the batch has no session. */
   readonly session: number;
   /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
   keys?: ReadonlyMap<string, boolean>;
@@ -46,7 +50,10 @@ export class Coordinator {
   /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
   #latestAttempt: { readonly attempt: LockAttempt; readonly batchingDeadline: number } | undefined;
   #timer: Timer | undefined;
-  /** The names of resolved locks. Their forget steps are proposed together with the next transaction. */
+  /**
+   * The names of resolved locks. The forget steps that delete their records are proposed together with the next
+   * transaction.
+   */
   readonly #resolvedLocks = new Set<string>();
   /**
    * The number of locks that are being decided and resolved. It is counted here because, with a slow disk, the store
@@ -169,8 +176,9 @@ export class Coordinator {
   }
 
   /**
-   * Proposes the imports, the batches and the decide steps, usually in a single log entry. It is also safe if only a
-   * prefix commits, because the next leader resolves every imported lock.
+   * Proposes the import steps (the values of the locked keys), the batches, and the decide steps (which produce the
+   * writes for the other shards), usually in a single log entry. It is also safe if only a prefix commits, because the
+   * next leader resolves every imported lock.
    */
   #commit(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
     const { context, replica } = this.#deps;
@@ -178,7 +186,8 @@ export class Coordinator {
     for (const lock of locks) {
       replica.raiseRevision(lock.revision);
       this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
-        // For example on a full disk, where the decide step would fail too.
+        // The import was not applied, for example because the disk is full. The decide step would fail too, so release
+        // the lock now.
         if (result === 'refused') abortLock(context, lock);
       });
     }
@@ -196,7 +205,7 @@ export class Coordinator {
 
   /**
    * Puts batches back at the front of the queue. Those that need keys of `blockingShard` are retried after a delay, and
-   * the others immediately.
+   * the others immediately. With `delayAll`, all of them are delayed.
    */
   #requeue(batches: readonly CrossShardBatch[], blockingShard: number, delayAll = false): void {
     const { context, replica } = this.#deps;
@@ -219,8 +228,8 @@ export class Coordinator {
   }
 
   /**
-   * Fails a batch that could not lock its keys. The batch is still proposed, because the session may hold the result of
-   * an earlier copy of it.
+   * Fails a batch that could not lock its keys. The batch is still proposed, because it may be a retry of a batch that
+   * was applied, and then the state machine returns the earlier result.
    */
   #giveUp(batch: CrossShardBatch, shard: number): void {
     const { context, replica, writes } = this.#deps;
@@ -239,7 +248,7 @@ export class Coordinator {
     pending.timeoutReason = null;
     pending.interceptReply = (result) => {
       if (batchStatusOf(result) !== BATCH_STATUS.blocked) return false;
-      pending.dispatchState = 'held';
+      pending.dispatchState = 'queued';
       onBlocked();
       return true;
     };

@@ -4,7 +4,7 @@ import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import type { LockQueue } from './lock-queue.js';
 
-/** The dependencies that a shard's coordinator and participant share. */
+/** The dependencies that the components of one shard's cross-shard transactions share (see transactions.ts). */
 export interface TxnDeps {
   readonly context: KvContext;
   readonly replica: Replica<PendingRequest>;

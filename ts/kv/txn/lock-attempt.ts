@@ -1,10 +1,12 @@
-// One attempt by a coordinator to lock the keys of a transaction in all shards that have them.
+// One attempt by a coordinator (the shard that executes a cross-shard transaction) to lock the transaction's keys in
+// the other shards, the participants. Each participant returns the values of its locked keys, the read set, which the
+// coordinator then imports into its own log. See transactions.ts for all steps.
 //
-// It try-locks all participants in parallel. On a conflict it releases the locks on all higher keys, blocks on the
-// conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower keys,
-// so the waits-for graph has no cycle.
+// The attempt try-locks all participants in parallel. On a conflict it releases the locks on all higher keys, blocks on
+// the conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower
+// keys, so the waits-for graph has no cycle.
 //
-// SAFETY: a lock that its participant has aborted is never imported.
+// SAFETY: a participant aborts an old lock by sending a decide step to the coordinator. Such a lock is never imported.
 // Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
 // Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began. A
 //          decide step from an earlier term was proposed before the lock existed. A decide step in this term goes
@@ -25,6 +27,7 @@ import { decodeKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './s
  */
 const READ_SET_BYTES_MAX = 32 * MiB;
 
+/** A lock that a participant has granted, with its read set in `bytes`. */
 export type PreparedLock = TxnLock & StepOutput;
 
 /** The transaction's keys in one shard. */
@@ -114,6 +117,7 @@ export class LockAttempt {
     for (const shardKeys of remaining) this.#lockShard(shardKeys, PREPARE_MODE.tryLock, () => onResponse(shardKeys));
   }
 
+  /** Waits for the lock on the lowest shard that is not locked yet, or finishes the attempt if all are locked. */
   #lockNextBlocking(): void {
     const { replica } = this.#deps;
     const next = this.#shards.find(({ isLocked }) => !isLocked);
@@ -148,6 +152,10 @@ export class LockAttempt {
     };
   }
 
+  /**
+   * Sends a prepare step to a participant. The participant may lock only a prefix of `keys`, in which case further
+   * steps lock the remainder.
+   */
   #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], flags: number, onDone: () => void): void {
     const { context, replica: coordinator } = this.#deps;
     const [firstKey = ''] = keys;

@@ -1,5 +1,6 @@
-// The FIFO queue of requests for a shard's keys. It exists only in the leader's memory, and only decides the order in
-// which requests proceed. The replicated state machine enforces the locks.
+// The FIFO queue of requests for a shard's keys, used while cross-shard transactions lock some of them. It exists only
+// in the leader's memory, and only decides the order in which requests proceed. The replicated state machine enforces
+// the locks.
 
 /** A half-open range. An empty `end` means that it has no upper bound. */
 export type KeyRange = readonly [first: string, end: string];
@@ -10,8 +11,8 @@ export class LockRequest {
   /** Always empty for a transaction lock. */
   readonly ranges: readonly KeyRange[];
   /**
-   * True for a transaction lock, which conflicts with every overlapping request. Blocked reads and writes conflict only
-   * with transaction locks.
+   * True for a transaction lock, which conflicts with every overlapping request. False for an ordinary read or write
+   * that waits for a lock, which conflicts only with transaction locks.
    */
   readonly isExclusive: boolean;
   /** The requests that wait for this one. */

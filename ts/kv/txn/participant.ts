@@ -1,4 +1,6 @@
-// The participant's side of cross-shard transactions. It grants locks in queue order, and resolves them.
+// The participant's side of cross-shard transactions (see transactions.ts for the steps). A participant is a shard that
+// has some keys of a transaction which another shard, the coordinator, executes. It grants locks in queue order, and
+// later applies the transaction's writes and releases the locks.
 import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -8,6 +10,7 @@ import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { decodeKeySetChunk, decodeStepResult } from './steps.js';
 
+/** While a pause lasts, no new locks are granted. Cross-shard snapshots use this. */
 export interface LockingPause {
   end(): void;
 }
@@ -35,6 +38,7 @@ export class Participant {
     return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
   }
 
+  /** Handles a prepare step, which locks keys and returns their values. `flags` is a `PREPARE_MODE`. */
   prepare(frame: Uint8Array, pending: PendingRequest, { flags, value }: DecodedCommand): void {
     const { lockQueue, replica } = this.#deps;
     const lockRequest = new LockRequest(true, decodeLockRequests(value));
@@ -60,6 +64,10 @@ export class Participant {
     else if (writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
+  /**
+   * Handles a resolve step, which applies one chunk of a transaction's writes. `number` is the coordinator's revision.
+   * `count` is the number of chunks that follow, so the lock is released when it is zero.
+   */
   resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
     pending.interceptReply = (response) => {
@@ -98,12 +106,13 @@ export class Participant {
   stop(): void {
     const prepares = [...this.#pendingPrepares];
     this.#pendingPrepares.clear();
-    for (const [pending] of prepares) if (pending.dispatchState === 'held') rejectLockConflict(pending);
+    for (const [pending] of prepares) if (pending.dispatchState === 'queued') rejectLockConflict(pending);
     for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
     this.#lastPrepareIndex = 0;
   }
 
+  /** Stops granting locks. Calls `onDrained` once none of this shard's keys is locked. */
   pauseLocking(onDrained: () => void): LockingPause {
     const pauseLocking = { end: () => void this.#pauses.delete(pauseLocking) };
     this.#pauses.set(pauseLocking, onDrained);
@@ -117,7 +126,7 @@ export class Participant {
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     if (
       this.#arePreparesApplied &&
-      context.stateMachine.transactionLocks(replica.id).every(({ home }) => home === replica.id)
+      context.stateMachine.transactionLocks(replica.id).every(({ coordinator }) => coordinator === replica.id)
     ) {
       for (const [pauseLocking, onDrained] of this.#pauses) {
         this.#pauses.set(pauseLocking, null);
@@ -130,7 +139,7 @@ export class Participant {
   }
 }
 
-const LOCK_CONFLICT = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be locked at the moment');
+const LOCK_CONFLICT = new EraftError('ERAFT_KEY_LOCKED', 'the keys cannot be locked at the moment');
 
 /**
  * Rejects a transaction step. Lock conflicts between nodes are routine, so the rejection metric does not count them.

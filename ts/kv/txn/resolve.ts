@@ -1,7 +1,8 @@
-// Resolves a transaction lock. The write set is fetched from the coordinator in chunks, and delivered to the shards
-// that now have the keys. Any node may do this, at any time and more than once.
+// Resolves a lock of a cross-shard transaction (see transactions.ts). Decide steps fetch the transaction's writes, the
+// write set, in chunks from its coordinator shard. Resolve steps deliver them to the shards that now have the locked
+// keys, which apply them and unlock. Any node may do this, at any time and more than once.
 //
-// SAFETY: a coordinator forgets a lock only after all its keys are resolved.
+// SAFETY: a coordinator deletes its record of a lock only after all its keys are resolved.
 // Claim:   `onDone(true)` means that every group with a key between `firstKey` and `lastKey` has committed every chunk.
 // Why:     a group accepts a resolve step only if it has the key that the step names, and it returns the end of its
 //          range as of that log entry. The next resolve step names that end key. A later split carries the changes into
@@ -15,6 +16,7 @@ import type { KvContext } from '../context.js';
 import { decodeKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnStep } from './steps.js';
 
 export interface TxnLock {
+  /** The lock's unique id, as a Latin-1 string. */
   readonly name: string;
   readonly coordinator: number;
   /** The smallest locked key. `lastKey` is the largest. */
@@ -35,7 +37,9 @@ export function resolveLock(context: KvContext, lock: TxnLock, onDone: ResolveCa
   );
 }
 
-/** Continues to resolve a lock, given the result of a decide step. */
+/**
+ * Continues to resolve a lock, given the result of a decide step. `writeSet.count` is the number of chunks that follow.
+ */
 export function resolveAfterDecide(
   context: KvContext,
   lock: TxnLock,
@@ -52,7 +56,9 @@ export function resolveAfterDecide(
     });
 }
 
-/** Releases a lock without writes. Only valid for a lock that has not been imported and never will be. */
+/**
+ * Releases a lock without writes. Only valid if the coordinator has not imported the lock into its log, and never will.
+ */
 export function abortLock(context: KvContext, lock: TxnLock): void {
   deliverWriteSet(context, lock, { revision: 0, bytes: emptyWriteSet(lock.name) }, () => undefined);
 }

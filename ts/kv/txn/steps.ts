@@ -1,5 +1,5 @@
-// Sends the steps of two-phase commit, and decodes their results. A step is an internal write from this node to a
-// group.
+// Sends the two-phase commit steps of cross-shard transactions (see transactions.ts), and decodes their results. A step
+// is an internal write from this node to a group.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
@@ -10,6 +10,7 @@ import { decodeTxnPayloadHeader } from '../../proto/txn.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
 
+/** The fields of the step's command. `kind` is a `COMMAND`, which determines the meaning of the other fields. */
 export interface TxnStep {
   readonly kind: number;
   readonly flags?: number;
@@ -64,7 +65,7 @@ export function decodeStepResult(frame: Uint8Array): StepResult {
   }
 }
 
-/** A chunk of a read set or a write set. */
+/** A chunk of a read set (the values of the locked keys) or a write set (the transaction's changes to them). */
 export type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
 
 /**

@@ -1,5 +1,13 @@
-// Cross-shard transactions on the leader of one shard. native/core/src/store/txn describes each step and why it is
-// safe.
+// Cross-shard transactions on the leader of one shard. They use two-phase commit, in which one shard, the coordinator,
+// executes the transaction. The other shards that have some of its keys are the participants. The steps are:
+//
+// 1. Prepare: a participant locks its keys and returns their values, the read set.
+// 2. Import: the coordinator writes the read set into its own log, followed by the transaction.
+// 3. Decide: the coordinator produces the changes to the locked keys, the write set. It is empty after an abort.
+// 4. Resolve: the participant applies the write set and unlocks the keys.
+// 5. Forget: the coordinator deletes its record of the lock.
+//
+// native/core/src/store/txn explains why each step is safe. The files here are:
 //
 // - coordinator.ts: the coordinator, which queues cross-shard batches and proposes them.
 // - lock-attempt.ts: acquires the locks for the coordinator.
@@ -73,14 +81,14 @@ export class Transactions {
    */
   handleWrite(frame: Uint8Array, pending: PendingRequest): void {
     const kind = decodeBatchKind(frameBody(frame));
-    if (kind === 'plain') {
+    if (kind === 'singleShard') {
       this.retryIfBlocked(frame, pending);
       this.#deps.writes.propose(frame, pending);
       return;
     }
     this.#lastActiveAt = this.#deps.context.clock.now();
     this.#scheduleSweep();
-    if (kind === 'wide') this.#coordinator.enqueue(frame, pending);
+    if (kind === 'crossShard') this.#coordinator.enqueue(frame, pending);
     else this.#handleStep(frame, pending);
   }
 
@@ -116,7 +124,7 @@ export class Transactions {
     this.#participant.onProposed(index, waiters);
   }
 
-  /** Called in each turn of the replica. */
+  /** Called in each event-loop turn in which the replica is active. A new leader resolves the locks that it finds. */
   onApplied(): void {
     const { isEstablishedLeader, raft } = this.#deps.replica;
     if (!isEstablishedLeader) return;
@@ -152,7 +160,7 @@ export class Transactions {
     const { context, replica } = this.#deps;
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     const now = context.clock.now();
-    const locks = context.stateMachine.transactionLocks(replica.id).map(({ name, home: coordinator, first, last }) => ({
+    const locks = context.stateMachine.transactionLocks(replica.id).map(({ name, coordinator, first, last }) => ({
       name: toLatin1(name),
       coordinator,
       firstKey: toLatin1(first),

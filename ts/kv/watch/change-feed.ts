@@ -14,21 +14,24 @@ import { ReadRound } from '../reads/read-round.js';
 import { DISCARD_RESPONSE } from '../requester.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
-/** How often the feed proposes a command that keeps the group's change log enabled. */
+/**
+ * A group records its changes only while it is being watched. This is how often the feed proposes a command that keeps
+ * the recording enabled.
+ */
 const RETENTION_RENEW_MS = LIMITS.changeLogRetentionMs / 10;
 /** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
 const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
 /**
- * A watcher that has advanced this far without a match is sent its new position. Its old position would soon be
- * discarded, so it could not resume on another replica.
+ * A watcher that has advanced this far without a match is sent its new position. The change log would soon be trimmed
+ * past the position that the client knows, and the client could then not resume on another replica.
  */
 const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
 /** Watchers within this distance of the most advanced watcher are scanned together with it. */
 const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
- * While watchers are waiting, committed entries are applied immediately. The next apply is then delayed by 1 ms, plus 1
- * ms for each multiple of this many bytes of changes.
+ * While watchers are waiting, committed entries are applied immediately, followed by a cooldown. The cooldown lasts 1
+ * ms, plus 1 ms for each multiple of this many bytes of recent changes.
  */
 const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
 
@@ -43,7 +46,9 @@ const ALL_KEYS = {
 };
 
 /**
- * Serves watches from one group's change log, as far as the local replica has applied it.
+ * Serves watches from one group's change log, as far as the local replica has applied it. The change log is the store's
+ * history of recent changes, and a position is a byte offset in it. A watch is a long poll: each request receives one
+ * page of changes, and the client then sends the next request.
  *
  * The feed does not buffer changes. Watch requests wait here, and the keys of new changes are read once for all of
  * them. Each matching watcher then receives a page of changes, which is read like a scan page.
@@ -54,7 +59,7 @@ export class ChangeFeed {
   readonly #readExecutor: ReadExecutor;
   readonly #budget: RequestBudget;
   readonly #watchers = new WatcherSet();
-  /** The end of the change log at the last scan, when the applied index was at least `#scannedAppliedIndex`. */
+  /** The end of the change log at the last scan, and the applied index when that scan started (-1 before the first). */
   #endPosition = 0;
   #scannedAppliedIndex = -1;
   #isScanning = false;
@@ -100,7 +105,7 @@ export class ChangeFeed {
     this.#scheduleSweep();
   }
 
-  /** Called in each turn of the replica. */
+  /** Called in each event-loop turn in which the replica is active. */
   onApplied(): void {
     if (this.#watchers.isEmpty) return;
     this.#requestApply();
@@ -177,8 +182,8 @@ export class ChangeFeed {
   }
 
   /**
-   * Returns the position to scan next, or Infinity if there is none. Scans alternate between the oldest and the newest
-   * watchers, so that a watcher that is catching up does not delay the others.
+   * Returns the position to scan next, or Infinity if there is none. Scans alternate between the watchers that are
+   * furthest behind and those furthest ahead, so that a watcher that is catching up does not delay the others.
    */
   #nextScanPosition(mayHaveGrown: boolean): number {
     const positions = [...this.#watchers.positions];

@@ -1,14 +1,15 @@
-// A filter that rules out, in one pass over a key, that any of a set of ranges contains it. Each range is represented
-// by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the prefix or the
-// key itself. The cost of a lookup does not depend on the number of ranges.
+// A filter that quickly rules out that any watched range contains a changed key, in one pass over the key. Each range
+// is represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
+// prefix or the key itself. The cost of a lookup does not depend on the number of ranges.
 import type { Interval } from './range-index.js';
 
 /** Longer prefixes are truncated. */
 const PREFIX_BYTES_MAX = 128;
 
 export class PrefixFilter {
-  /** The number of ranges for each prefix hash, and below for each prefix length. */
+  /** The number of ranges for each prefix hash. */
   readonly #countByHash = new Map<number, number>();
+  /** The number of ranges for each prefix length. */
   readonly #countByLength: number[] = [];
 
   add(range: Interval): void {

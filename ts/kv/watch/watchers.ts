@@ -4,7 +4,7 @@ import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
 import { type Interval, RangeIndex, UNBOUNDED_END } from './range-index.js';
 
-/** A request that waits for a change. */
+/** A watch request that waits for a change in its key range. */
 export interface Watcher extends Interval {
   readonly request: ChangeRequest;
   readonly pending: PendingRequest;
@@ -19,13 +19,17 @@ interface Cohort {
   readonly members: Set<Watcher>;
 }
 
-// SAFETY: a watcher's position advances while it waits.
-// Claim:   a watcher never skips a change that matches it.
-// Why:     a cohort starts to advance only at a change that begins exactly at its position. From there every change is
-//          looked up, and a matching watcher leaves the cohort before that change.
-// Assumes: the page is unfiltered, so it contains the changes of every kind and key.
-// Tested:  test/kv/watchers.test.ts
-/** The waiting watchers of one group, indexed by key range and by position in the change log. */
+/**
+ * The waiting watchers of one group, indexed by key range and by position. A position is a byte offset in the change
+ * log, the group's history of recent changes (see change-feed.ts).
+ *
+ * SAFETY: a watcher's position advances while it waits.
+ * Claim:   a watcher never skips a change that matches it.
+ * Why:     a cohort starts to advance only at a change that begins exactly at its position. From there every change is
+ *          looked up, and a matching watcher leaves the cohort before that change.
+ * Assumes: the page is unfiltered, so it contains the changes of every kind and key.
+ * Tested:  test/kv/watchers.test.ts
+ */
 export class WatcherSet {
   /** Keyed by position. */
   readonly #cohorts = new Map<number, Cohort>();
@@ -115,6 +119,7 @@ export class WatcherSet {
   }
 }
 
+/** A split of the shard concerns every watcher. Other changes must be in the request's bit mask of kinds. */
 function matchesKind({ request }: Watcher, kind: number): boolean {
   return kind === CHANGE.split || (request.kinds & (1 << kind)) !== 0;
 }

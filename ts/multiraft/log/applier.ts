@@ -3,10 +3,13 @@ import type { CoalescingTimer } from '../coalescing-timer.js';
 import type { NodeLimits } from '../options.js';
 
 const PENDING_BATCHES_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
-const EXECUTION_LAG_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.
+// Proposals are delayed while more than this many entries await their results from the apply thread.
+const EXECUTION_LAG_MAX = 4;
 
 /**
- * Decides when committed entries are executed (in memory) and when they are applied (written to RocksDB).
+ * Decides when a replica's committed entries reach the state machine. That takes two steps: *executing* an entry
+ * computes its results in memory, and *applying* writes the executed entries to RocksDB as one *apply batch*. The
+ * storage engine performs each step either synchronously or on its background apply thread.
  *
  * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
  * and large batches halve that cost, so it is deferred. If no client waits, as on a follower, execution is deferred
@@ -61,6 +64,7 @@ export class Applier {
     return this.#applied;
   }
 
+  /** The highest index that the Raft core allows to be applied. */
   get target(): number {
     return this.#target;
   }
@@ -83,8 +87,8 @@ export class Applier {
   }
 
   /**
-   * True if execution lags so much that new commands should be delayed. They then share fewer entries, which bounds the
-   * work, because each entry has a cost budget.
+   * True if execution lags so much that new commands should be delayed. Delayed commands are packed into fewer entries.
+   * That bounds the backlog, because the work that one entry may cause is limited.
    */
   get isBehind(): boolean {
     if (this.#awaitedResultIndex === 0) return false;

@@ -18,7 +18,10 @@ export interface LogCompactorOptions {
   readonly logUsage: LogUsage;
 }
 
-/** Compacts the log of one replica as far as the retention policy allows. */
+/**
+ * Compacts the log of one replica as far as the retention policy (retention.ts) allows. An entry can be discarded only
+ * after the store (RocksDB) has flushed its effects to disk.
+ */
 export class LogCompactor<Waiter> {
   readonly #group: Replica<Waiter>;
   readonly #options: LogCompactorOptions;
@@ -48,7 +51,10 @@ export class LogCompactor<Waiter> {
     this.#requestedIndex = this.#group.applier.applied;
   }
 
-  /** Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more. */
+  /**
+   * Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more.
+   * @param isQuiescent - True if the group is idle and has stopped ticking.
+   */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
     const { logBytes, diskFull } = disk;
     const { storage, limits, logUsage: total } = this.#options;
@@ -109,6 +115,6 @@ export class LogCompactor<Waiter> {
   #onCompacted(index: number): void {
     const { raft } = this.#group;
     raft.onCompacted(index);
-    this.#options.logger.debug('compacted the log', { replica: this.#options.id, firstIndex: index + 1 });
+    this.#options.logger.debug('compacted the log', { node: this.#options.id, firstIndex: index + 1 });
   }
 }

@@ -5,7 +5,8 @@ export interface GroupCommitMember {
 }
 
 /**
- * Group commit across Raft groups. Tracks the batch of entries that a node's replicas proposed in one turn.
+ * Group commit across Raft groups. Tracks the batch of entries that a node's replicas proposed in one turn (one
+ * iteration of the event loop).
  *
  * All groups share one WAL. An entry proposed right after the batch would only queue behind it, and would cost each
  * peer another message, write and response. Commands of all groups therefore accumulate while the batch is in flight,

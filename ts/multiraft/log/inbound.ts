@@ -21,7 +21,10 @@ const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
  * cross-shard transaction raises each shard's revision above those of the others.
  */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
-/** The position, log time and revision at the end of a log. The next record must not have lower values. */
+/**
+ * The end of a log. `time` is the log time, a clock that the leader stores in each record. `nextRevision` is the
+ * revision (sequence number) that the next command receives. The next record must not have lower values.
+ */
 export interface LogEnd {
   readonly index: number;
   readonly term: number;
@@ -30,14 +33,16 @@ export interface LogEnd {
 }
 
 /**
- * Handles the records of incoming appends: copies them for the rest of the turn, has the storage engine verify each
- * one, and extracts the indexes, terms and sizes that the Raft core needs.
+ * Handles the records of incoming appends. A record is the encoded form of a log entry, with a header and a checksum.
+ * This class copies the records into a buffer that lasts until the end of the event-loop turn, has the storage engine
+ * verify each one, and extracts the indexes, terms and sizes that the Raft core needs.
  */
 export class InboundAppends {
   readonly slab: Slab;
   readonly #log: LogStore;
   readonly #stage: StagingArea;
   readonly #build: BuildInfo;
+  /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
   #inspected = EMPTY;
 
   constructor(log: LogStore, stage: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
@@ -50,6 +55,7 @@ export class InboundAppends {
   /**
    * Returns the message to pass to the Raft core, with its entries filled in.
    *
+   * @param tail - The frame's payload. This message's records are its bytes `[start, end)`.
    * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
    * @param hasPrevEntry - True if the local log has the entry that precedes the records. That entry's time and revision
    *   then cannot exceed those of `logEnd`.

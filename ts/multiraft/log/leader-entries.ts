@@ -22,7 +22,8 @@ interface LeaderEntriesDeps {
 }
 
 /**
- * Creates the entries that a leader appends on its own behalf: the no-op entry of its term, configurations and splits.
+ * Creates the entries that a leader appends on its own behalf: the no-op entry of its term, configuration changes, and
+ * splits, which move the upper part of the group's key range to a new child group.
  */
 export class LeaderEntries {
   readonly #group: LeaderEntriesDeps;
@@ -43,7 +44,7 @@ export class LeaderEntries {
     return this.#noopEntry;
   }
 
-  /** Builds the record for the no-op entry with which this replica's leadership starts. */
+  /** Builds the record (the encoded bytes) of the no-op entry with which this replica's leadership starts. */
   onBecomeLeader(noopEntry: Entry): void {
     this.#noopEntry = noopEntry;
     this.#logTail.onBecomeLeader();
@@ -92,6 +93,7 @@ export class LeaderEntries {
     return applier.applied >= this.#noopEntry.index && splits.isComplete(applier.applied);
   }
 
+  /** Completes the header of a proposed entry's record, and keeps the record for the WAL write. */
   #seal(index: number, kind: number, record: PendingRecord<unknown>): void {
     this.#logTail.seal({ index, term: this.#group.raft.term, bytes: sizeOf(record) }, kind, record);
   }

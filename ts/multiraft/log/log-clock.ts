@@ -4,8 +4,9 @@ import type { Clock } from '../../base/clock.js';
 export const LOG_TIME_STEP_MS_MAX = 60_000;
 
 /**
- * Computes log time on the leader: the previous record's time plus the time elapsed since this leader's last record,
- * capped at one minute. Log time never decreases, and changes of the wall clock do not affect it.
+ * Computes log time on the leader. Log time is a clock that is stored in every log record, so that all replicas agree
+ * on when keys expire. A record's time is the previous record's time plus the time elapsed since this leader's last
+ * record, capped at one minute. Log time never decreases, and changes of the wall clock do not affect it.
  */
 export class LogClock {
   readonly #clock: Clock;

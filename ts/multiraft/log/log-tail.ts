@@ -10,8 +10,9 @@ import { type StagedRecord, StagingArea } from './staging.js';
 const FIRST_REVISION = 1;
 
 /**
- * The end of a replica's log: the records staged in this turn, and the log time and revision that the next continues
- * from.
+ * The end of a replica's log. Holds the records (encoded entries) that were created or received in this event-loop
+ * turn. Also tracks two values that each record continues from its predecessor: the log time (see `LogClock`), and the
+ * revision, a number that increases with each command.
  */
 export class LogTail {
   readonly stage = new StagingArea();

@@ -3,8 +3,12 @@ import type { PersistMarker } from '../../raft/ready.js';
 
 /** A WAL write, with what to report to the Raft core and what to send once it is durable. */
 export interface PendingWrite {
+  /** The sequence number that the WAL assigned to the write. */
   readonly walSeq: number;
-  /** Null if this item writes nothing, and its messages only wait for earlier writes. */
+  /**
+   * Identifies the write to the Raft core. Null if this item writes nothing, and its messages only wait for earlier
+   * writes.
+   */
   readonly persist: PersistMarker | null;
   readonly messages: readonly Message[];
   readonly submittedAt: number;

@@ -5,7 +5,10 @@ import { type BufferPool, recordBytes, Slab } from './staging.js';
 
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
-/** A record under construction: space for the header, followed by client batches, with one waiter per batch. */
+/**
+ * A record (an encoded log entry) under construction, at `[start, end)` of `slab`. It has space for the header,
+ * followed by client batches. Each batch of commands has one waiter, the caller's handle for its result.
+ */
 export interface PendingRecord<Waiter> {
   readonly slab: Slab;
   readonly start: number;
@@ -72,7 +75,10 @@ export class Proposals<Waiter> {
     return { slab: this.#internalSlab, start, end: start + RECORD_HEADER_BYTES + length, commands: 0, waiters: [] };
   }
 
-  /** Removes and returns the accumulated records, in order. May return records only once per turn. */
+  /**
+   * Removes and returns the accumulated records, in order. Throws if records were already drained since the last
+   * `clear`, which runs at the end of each event-loop turn.
+   */
   drain(): PendingRecord<Waiter>[] {
     const records = this.#records;
     if (records.length === 0) return records;

@@ -1,3 +1,4 @@
+// The log retention policy: how much of its Raft log each replica on a node keeps.
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { NodeLimits } from '../options.js';
 
@@ -77,6 +78,7 @@ export function exceedsLogLimits(logBytes: number, entries: number, limits: Rete
   return exceeds(logBytes, limits.maxLogBytes) || exceeds(entries, limits.maxLogEntries);
 }
 
+/** A negative `limit` means that there is no limit. */
 function exceeds(value: number, limit: number): boolean {
   return limit >= 0 && value > limit;
 }

@@ -1,3 +1,5 @@
+// Buffers for records, the encoded form of log entries. The Raft core handles only indexes, terms and sizes, so the
+// bytes are kept here until they are submitted to the WAL, normally in the same turn (iteration of the event loop).
 import type { Entry, ReplicaId } from '../../raft/messages.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 
@@ -13,7 +15,7 @@ const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Buffers for slabs. A slab returns its buffer when it is cleared, so a quiescent replica holds none. */
+/** Buffers for slabs. A slab returns its buffer when it is cleared, so an idle replica holds none. */
 export class BufferPool {
   readonly #free: Uint8Array[] = [];
   #freeBytes = 0;
@@ -67,9 +69,11 @@ export interface StagedRecord {
   readonly slab: Slab;
   readonly start: number;
   readonly end: number;
+  /** One of `RECORD_KINDS`. */
   readonly kind: number;
+  /** The log time (see `LogClock`). */
   readonly time: number;
-  /** The lowest `firstRevision` that the following record may have. */
+  /** The revision (sequence number) after that of the record's last command. The next record starts at or above it. */
   readonly nextRevision: number;
   /** The replica that sent the record, or zero if it was created here. */
   readonly from: ReplicaId;

@@ -19,6 +19,7 @@ export class LogWriter {
   readonly #logTail: LogTail;
   readonly #confEntries: ConfEntries;
   readonly #splits: SplitTracker;
+  /** Group id, term, vote and commit index, in the layout that the storage engine expects. */
   readonly #hardState = new Float64Array(4);
 
   constructor(group: number, log: LogStore, logTail: LogTail, confEntries: ConfEntries, splits: SplitTracker) {

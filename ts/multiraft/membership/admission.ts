@@ -45,7 +45,7 @@ export interface AdmissionOptions {
   readonly onMembershipStateChange: () => void;
   /** Returns the current term of the meta group. */
   readonly term: () => number;
-  /** Returns the feature level that a connecting peer must support. */
+  /** Returns the feature level (the version of replicated behaviour) that a connecting peer must support. */
   readonly level: () => FeatureLevel;
   /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
   readonly knownMembers: () => KnownMembers;
@@ -53,8 +53,12 @@ export interface AdmissionOptions {
 }
 
 /**
- * Decides whether this node may participate in the cluster, and which peers it accepts. It compares the hellos of peers
- * with the identities stored on this disk and with the committed membership.
+ * Decides whether this node may participate in the cluster, and which peers it accepts.
+ *
+ * Each connection starts with a *hello*, in which a node states its node id and its *uid*, the random id of its data
+ * directory. This class compares hellos with the uids stored on this disk and with the membership of the *meta group*,
+ * the Raft group of which every node is a member. It thus detects a disk that was wiped, copied or rolled back. A node
+ * that may have lost data goes through log repair (repair.ts) before it votes again.
  */
 export class Admission {
   readonly membership: Membership;
@@ -88,7 +92,7 @@ export class Admission {
     this.#warnings = new MembershipWarnings(options.id, options.logger);
     const { id, initialCluster, joined, storage, build } = options;
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
-    const { uid, blank: isUninitialized, drawn: clusterIdCandidate } = storage.identity;
+    const { uid, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
       ...{ id, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
@@ -102,8 +106,8 @@ export class Admission {
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
         event: 'log-damaged',
-        replica: id,
-        where: recovered.damaged.description,
+        node: id,
+        location: recovered.damaged.description,
       });
     this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(id, this.membership.knownMembers));
   }
@@ -136,6 +140,7 @@ export class Admission {
     return membershipState === 'member' && this.#isRejectedByPeers ? 'removed' : membershipState;
   }
 
+  /** True if most of the other members refuse this node as a non-member. */
   get #isRejectedByPeers(): boolean {
     const others = this.membership.ids.filter((peer) => peer !== this.#options.id);
     return 2 * others.filter((peer) => this.peerTable.isRejectedBy(peer)).length > others.length;
@@ -147,7 +152,7 @@ export class Admission {
   }
 
   get mayCampaign(): boolean {
-    return this.isParticipating && (this.repair.phase === 'whole' || this.repair.phase === 'noting');
+    return this.isParticipating && (this.repair.phase === 'intact' || this.repair.phase === 'persisting');
   }
 
   // SAFETY: the cluster id.
@@ -163,11 +168,14 @@ export class Admission {
     if (membership.clusterId !== '') return;
     membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
     if (membership.clusterId === '') return;
-    this.#options.logger.info('learned the cluster id', { replica: this.#options.id, cluster: membership.clusterId });
+    this.#options.logger.info('learned the cluster id', { node: this.#options.id, cluster: membership.clusterId });
     this.#options.network.announce();
   }
 
-  /** Called when a configuration of the meta group commits. */
+  /**
+   * Called when a configuration of the meta group commits.
+   * @param corrected - The peers for which this node had recorded a different uid.
+   */
   onConfCommitted(corrected: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
     this.repair.onConfAdopted(this.membership.index);
@@ -177,7 +185,7 @@ export class Admission {
     if (membershipState === 'removed') {
       this.#warnings.onRemoved();
       this.#options.onMembershipStateChange();
-    } else if (membershipState === 'stranger')
+    } else if (membershipState === 'identityMismatch')
       this.#onIdentityMismatch('the committed membership records a different directory id for this node');
   }
 
@@ -245,7 +253,10 @@ export class Admission {
     const { id, initialCluster } = this.#options;
     const { state: membershipState, isInitialCluster } = this.membership;
     return (
-      membershipState === 'blank' && isInitialCluster && initialCluster.size === 1 && initialCluster.get(id) !== ''
+      membershipState === 'uninitialized' &&
+      isInitialCluster &&
+      initialCluster.size === 1 &&
+      initialCluster.get(id) !== ''
     );
   }
 
@@ -267,7 +278,7 @@ export class Admission {
     if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
       return;
     this.membership.admit();
-    this.#options.logger.info('this node was admitted to the cluster', { replica: this.#options.id });
+    this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.id });
     this.#options.network.announce();
     this.#options.onMembershipStateChange();
   }
@@ -284,24 +295,29 @@ export class Admission {
   advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
     const { repair } = this;
     const { storage, logger, id, metaGroupId, network } = this.#options;
-    if (repair.phase === 'noting' && isPersisted && !this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId)))
+    if (
+      repair.phase === 'persisting' &&
+      isPersisted &&
+      !this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))
+    )
       return false;
     if (!repair.advance(raft, isPersisted)) return false;
-    if (repair.phase === 'whole') {
+    if (repair.phase === 'intact') {
       this.#incarnations.markAllRecovered();
       storage.setRepaired(metaGroupId);
-      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', replica: id });
+      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: id });
       network.announce();
-    } else logger.info('log repair is in progress', { replica: id, phase: repair.phase });
+    } else logger.info('log repair is in progress', { node: id, phase: repair.phase });
     return true;
   }
 
+  /** Builds this node's hello for peer `to`. */
   hello(to: ReplicaId): PeerHello {
     const { id, storage, labels, initialCluster } = this.#options;
     return {
       ...toBuildInfo(this.#options.build),
       ...this.#options.knownMembers(),
-      bootstrapId: storage.identity.founders,
+      bootstrapId: storage.identity.bootstrapId,
       cluster: this.membership.clusterId,
       node: id,
       uid: this.membership.uid,
@@ -315,22 +331,26 @@ export class Admission {
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
       term: this.#options.term(),
-      isLogDamaged: this.repair.phase !== 'whole',
+      isLogDamaged: this.repair.phase !== 'intact',
       incarnation: this.#incarnations.current,
     };
   }
 
+  /**
+   * Returns the reason to refuse the peer, or null if it is accepted.
+   * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
+   */
   validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
     const { id, storage } = this.#options;
     const { uid, clusterId, highestNodeId } = this.membership;
-    // Do this regardless of which id the peer dialled: a node that had joined loses its id along with its disk.
-    if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.founders)
+    // Check this regardless of the node id that the peer expects: a wiped node that had joined has also lost its id.
+    if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
-    const { founders: initialCluster } = storage.identity;
+    const { bootstrapId } = storage.identity;
     const level = this.#options.level();
     return validateHello(
-      { bootstrapId: initialCluster, clusterId, nodeId: id, uid, highestNodeId, level, memberUid },
+      { bootstrapId, clusterId, nodeId: id, uid, highestNodeId, level, memberUid },
       peerHello,
       dialled,
     );
@@ -372,7 +392,7 @@ export class Admission {
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
         event: 'data-loss-suspected',
-        replica: id,
+        node: id,
         reason,
       },
     );
@@ -388,13 +408,17 @@ export class Admission {
     this.#updateDuplicateNodeState();
     if (peerError === null) return;
     const { source, code, subjectNode, reason } = peerError;
-    const logFields = { replica: this.#options.id, peer: id, code, reason };
+    const logFields = { node: this.#options.id, peer: id, code, reason };
     if (source === 'network') {
       this.#options.logger.info('a peer is unreachable', logFields);
       return;
     }
-    this.#options.logger.error(source === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
-    if (code !== 'ERAFT_REPLICA_UNKNOWN' || subjectNode !== this.#options.id || this.membership.state !== 'blank')
+    this.#options.logger.error(source === 'local' ? 'refused a peer' : 'a peer refused this node', logFields);
+    if (
+      code !== 'ERAFT_IDENTITY_MISMATCH' ||
+      subjectNode !== this.#options.id ||
+      this.membership.state !== 'uninitialized'
+    )
       return;
     this.membership.markIdentityMismatch();
     this.#onIdentityMismatch(reason);

@@ -2,7 +2,7 @@ import type { Logger } from '../../base/logger.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import type { Membership } from './membership.js';
 
-/** Logs changes of the cluster's members and of its feature level. */
+/** Logs changes of the cluster's members and of its feature level (the version of replicated behaviour in use). */
 export class MembershipChangeLogger {
   readonly #logger: Logger;
   readonly #membership: Membership;
@@ -18,16 +18,16 @@ export class MembershipChangeLogger {
 
   /** Returns whether the members have changed since the last call. */
   logChanges(): boolean {
-    const { id: replica, description, conf } = this.#membership;
+    const { id: node, description, conf } = this.#membership;
     const { number, since } = conf.level;
     const membersChanged = description !== '' && description !== this.#loggedMembers;
     if (membersChanged) {
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
-      this.#logger.info(`cluster members: ${description}`, { replica, voters });
+      this.#logger.info(`cluster members: ${description}`, { node, voters });
     }
     if (number > this.#loggedLevel) {
       const message = `feature level ${number} is now active; eraft versions before ${since} are refused`;
-      this.#logger.info(message, { replica, featureLevel: number });
+      this.#logger.info(message, { node, featureLevel: number });
     }
     if (membersChanged) this.#loggedMembers = description;
     this.#loggedLevel = number;

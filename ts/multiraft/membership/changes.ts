@@ -1,3 +1,8 @@
+// Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
+// replicas of a shard. All other changes apply to the meta group, whose members are the nodes of the cluster.
+//
+// A member's `uid` is the random id of its data directory. It is null for a node that has never run, and for all
+// members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member id.
 import { EraftError } from '../../base/errors.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
@@ -235,7 +240,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
   const { uid, address, isRetry = false } = joiningNode;
   const members = [...conf.members];
   if (members.some(([id, member]) => member.uid === uid && id === (joiningNode.id ?? id))) return conf;
-  if (isRetry) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
+  if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
   const neverSeen = members.find(([, member]) => member.uid === null);
@@ -253,7 +258,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
       'ERAFT_BAD_REQUEST',
       `the cluster already has the maximum of ${kept.length} members; remove one first`,
     );
-  const id = Math.max(conf.nextId, ...members.map(([member]) => member + 1));
+  const id = Math.max(conf.nextId, ...members.map(([memberId]) => memberId + 1));
   if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
   const member: Member = { uid, role: ROLE.learner, address };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
@@ -338,8 +343,9 @@ function checkReplaceArguments(
 }
 
 /**
- * Returns `conf` with the given members, and marks it as changed by setting `nextId`. After the first change, an
- * uninitialized node can only join under a new id, so every remaining member must have run at least once.
+ * Returns `conf` with the given members, and sets `nextId`, which is zero until the first membership change. After that
+ * change, a node with an empty data directory can only join under a new id, so every remaining member must have run at
+ * least once.
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
   const neverSeen = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);

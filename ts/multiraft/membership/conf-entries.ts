@@ -13,9 +13,15 @@ export interface ConfEntriesOptions {
   readonly membership: GroupMembers;
   readonly changes: MembershipChanges;
   readonly isConnected: (id: ReplicaId) => boolean;
-  /** Returns the highest feature level that a member supports, or zero if it is disconnected. */
+  /**
+   * Returns the highest feature level (version of replicated behaviour) that a member supports, or zero if the member
+   * is disconnected.
+   */
   readonly levelMaxOf: (id: ReplicaId) => number;
-  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
+  /**
+   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different
+   * data directory id.
+   */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
 }
 
@@ -26,7 +32,8 @@ interface ConfProposal {
 }
 
 /**
- * Tracks the configuration entries in a replica's log. The leader creates them, and each replica adopts them on commit.
+ * Tracks the configuration entries in a replica's log. The leader creates them. Once an entry commits, each replica
+ * *adopts* it: the entry becomes the current configuration in `GroupMembers`.
  */
 export class ConfEntries {
   readonly #options: ConfEntriesOptions;
@@ -104,10 +111,10 @@ export class ConfEntries {
 
   /**
    * Returns the configuration that the leader should propose now, or null if there is none or it has to wait. In order
-   * of priority, it leaves a joint configuration, publishes new directory ids, addresses or a feature level, or starts
-   * a requested change.
+   * of priority, the proposal leaves a joint configuration, publishes new member details (data directory ids, addresses
+   * or a feature level), or starts a requested change.
    *
-   * @param mayChange - False while a split is in progress, which freezes the membership.
+   * @param mayChange - False while the group's key range is being split, which freezes the membership.
    */
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
@@ -119,12 +126,13 @@ export class ConfEntries {
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#view, mayBegin);
     if (wanted === null) return null;
     const configuration = raft.beginConfChange(confStateOf(wanted));
+    // A string is the reason why the Raft core cannot start the change yet.
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
   }
 
   /**
-   * Returns the reason why the group cannot split now, or an empty string. The child inherits the members, so they must
-   * not be changing.
+   * Returns the reason why the group cannot split now, or an empty string if it can. The new group inherits the
+   * members, so they must not be changing.
    */
   splitBlocker(raft: RaftNode): string {
     if (raft.role !== 'leader') return 'this replica is not the leader';
@@ -145,7 +153,10 @@ export class ConfEntries {
   }
 }
 
-/** Members that are leaving stay listed while the configuration is joint. */
+/**
+ * Encodes a proposal. Members that are leaving stay listed while the configuration is joint. `parent` is cleared,
+ * because only the first configuration after a split names the parent group.
+ */
 function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
   const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };
   return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };

@@ -1,8 +1,11 @@
+// Detects that a node's data directory was replaced by an older copy. An *incarnation* is one start of a data
+// directory, identified by a random id. Nodes exchange these ids in the *hello*, the handshake message of a connection.
+// A *uid* is the permanent random id of a data directory.
 import { KNOWN_INCARNATIONS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
-/** The current incarnation that a storage reports if it does not record incarnations. */
+/** The value of `IncarnationStore.current` if the storage does not record incarnations. */
 const NO_INCARNATION = '0'.repeat(16);
 /** The number of recovered incarnations that are remembered. The oldest are dropped first. */
 const RECOVERED_MAX = 1024;
@@ -49,7 +52,9 @@ export class Incarnations {
   readonly current: string;
   readonly #store: Pick<IncarnationStore, 'has' | 'setMembershipRecord'>;
   readonly #peers: Map<ReplicaId, PeerIncarnations>;
+  /** For each peer, the incarnations of this node that the peer has recorded, oldest first. */
   readonly #reportedByPeer = new Map<ReplicaId, readonly string[]>();
+  /** For each peer, the incarnation that this node confirmed in its last hello. */
   readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
   /** Incarnations that this directory did not run, but whose acknowledged state log repair has restored. */
   readonly #recovered: Set<string>;
@@ -72,8 +77,8 @@ export class Incarnations {
   }
 
   /**
-   * Returns the latest incarnation of this node that peer `id` has reported, if this directory knows it. Otherwise
-   * null.
+   * Returns the incarnation to confirm in a hello to peer `id`: the latest one of this node that the peer has reported.
+   * Null if the peer has reported none, or if this directory does not know it.
    */
   confirmFor(id: ReplicaId): string | null {
     const reported = this.#reportedByPeer.get(id)?.at(-1);
@@ -83,8 +88,8 @@ export class Incarnations {
   }
 
   /**
-   * Returns whether peer `id` still needs confirmation of the incarnation that it reported. Hellos that cross in flight
-   * lack it, and without it the peer would never record the current incarnation.
+   * Returns whether peer `id` still needs confirmation of the incarnation that it reported. If both hellos were sent at
+   * the same time, this node's hello had no confirmation, and the peer would never record the current incarnation.
    */
   needsNewHello(id: ReplicaId): boolean {
     const reported = this.#reportedByPeer.get(id)?.at(-1);

@@ -1,3 +1,6 @@
+// The nodes of the cluster, as this node knows them. They are the members of the meta group, the Raft group that stores
+// the cluster's metadata. Each member is identified by its node id and its *uid*, the random id of its data directory.
+// Nodes learn each other's uids from the *hello*, the handshake message of a connection.
 import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
@@ -15,8 +18,8 @@ import type { KnownMembers } from './recovery-quorum.js';
 /** A node's relationship to its cluster. */
 export type MembershipState =
   | 'member' // votes and acknowledges entries
-  | 'blank' // has never voted or acknowledged; checks its identity with its peers first
-  | 'stranger' // the cluster records a different directory id for this node id
+  | 'uninitialized' // has never voted or acknowledged; checks its identity with its peers first
+  | 'identityMismatch' // the cluster records a different directory id for this node id
   | 'removed'; // was removed from the cluster
 
 export interface MembershipInit {
@@ -73,7 +76,9 @@ export class Membership {
   readonly uid: Uid;
   readonly build: Build;
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
-  /** The payload of this node's no-op entries. That of the first entry in the log becomes the cluster id. */
+  /**
+   * The payload of this node's no-op entries. The payload of the very first entry in the log becomes the cluster id.
+   */
   readonly noopPayload: Uint8Array;
   /** The cluster id, or an empty string until the entry that defines it is applied here. */
   clusterId = '';
@@ -86,8 +91,12 @@ export class Membership {
   readonly #initializedPeers = new Map<ReplicaId, PeerHello>();
   // Nodes whose uid is in a configuration committed since this node last became leader.
   readonly #publishedUids = new Set<ReplicaId>();
+  /** The peers that have confirmed that they durably record this node's uid. */
   readonly #confirmations = new Set<ReplicaId>();
-  /** Peers under log repair, with the incarnation that reported it. They may have lost configuration entries. */
+  /**
+   * Peers that are repairing a damaged log, and so may have lost configuration entries. The value identifies the peer's
+   * process start (its incarnation), so that the configuration is proposed again once per start.
+   */
   readonly #repairingPeers = new Map<ReplicaId, string>();
   #mustRepublishConf = false;
   #state: MembershipState;
@@ -102,7 +111,7 @@ export class Membership {
     const begun = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? begun : decodeGroupConf(init.savedConf);
     this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
-    this.#state = init.isUninitialized ? 'blank' : 'member';
+    this.#state = init.isUninitialized ? 'uninitialized' : 'member';
     this.#updateOwnState();
   }
 
@@ -201,7 +210,8 @@ export class Membership {
 
   /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
   get mayBeAdmitted(): boolean {
-    const awaitsAdmission = this.#state === 'blank' || (this.#state === 'stranger' && !this.#isReplaced);
+    const awaitsAdmission =
+      this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#isReplaced);
     const isKnown = this.isInitialCluster
       ? this.#confirmations.size >= this.requiredConfirmations
       : this.durableUidOf(this.id) === this.uid;
@@ -216,7 +226,7 @@ export class Membership {
    * Called when a peer records a different uid for this node. Enough confirmations from other peers can still admit it.
    */
   markIdentityMismatch(): void {
-    if (this.#state === 'blank') this.#state = 'stranger';
+    if (this.#state === 'uninitialized') this.#state = 'identityMismatch';
   }
 
   /** Returns the bytes to persist. Call `onSaved` with the same bytes once they are durable. */
@@ -330,7 +340,7 @@ export class Membership {
   #updateOwnState(): void {
     const { members, nextId } = this.#conf;
     if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
-    else if (this.#isReplaced) this.#state = 'stranger';
+    else if (this.#isReplaced) this.#state = 'identityMismatch';
   }
 
   /** True if the configuration has a different uid for this node, or does not list it. */

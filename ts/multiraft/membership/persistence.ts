@@ -13,7 +13,10 @@ export interface MembershipPersistenceOptions {
   readonly membership: Membership;
 }
 
-/** Persists the meta group's configuration, and this node's admission and repair marks. */
+/**
+ * Persists the cluster's membership, which is the configuration of the meta group. Also retries other small durable
+ * writes on a full disk, such as the marks that this node was admitted or has repaired its log.
+ */
 export class MembershipPersistence {
   readonly #options: MembershipPersistenceOptions;
   #pendingSaves: { walSeq: number; bytes: Uint8Array }[] = [];
@@ -35,7 +38,10 @@ export class MembershipPersistence {
     this.#pendingSaves.push({ walSeq: storage.log.saveConf(metaGroupId, membership.index, bytes), bytes });
   }
 
-  /** Called when the WAL is durable up to `walSeq`. Returns true if a durable uid has changed and must be announced. */
+  /**
+   * Called when the WAL is durable up to `walSeq`. Returns true if a member's data directory id has newly become
+   * durable, which must then be announced to the peers.
+   */
   onDurable(walSeq: number): boolean {
     let changed = false;
     while ((this.#pendingSaves[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= walSeq) {

@@ -18,7 +18,10 @@ export interface KnownMembers {
 //          because a quorum has that entry and it does not.
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
 // Tested:  test/multiraft/repair.test.ts
-/** Collects the terms of the peers during log repair, and tracks which peers have yet to respond. */
+/**
+ * Collects the current terms of the peers for a node that has lost part of its log (see repair.ts), and tracks which
+ * peers have yet to respond. A peer responds with its hello, the handshake message of a connection.
+ */
 export class RecoveryQuorum {
   readonly #id: ReplicaId;
   readonly #terms = new Map<ReplicaId, number>();
@@ -34,7 +37,10 @@ export class RecoveryQuorum {
     this.#mergeMembers(localView);
   }
 
-  /** Records an accepted hello. The term counts only if the peer is initialized and not under repair itself. */
+  /**
+   * Records an accepted hello. The term counts only if the peer has been admitted to the cluster, and its own log is
+   * intact.
+   */
   onHello({ node, term, isLogDamaged, isUninitialized, members, nextId }: PeerHello): void {
     this.#mergeMembers({ members, nextId });
     if (!isLogDamaged && !isUninitialized) this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
@@ -55,8 +61,8 @@ export class RecoveryQuorum {
   }
 
   /**
-   * True if the responders intersect every quorum that included this node. After a membership change, that requires all
-   * peers.
+   * True if the peers that have responded intersect every quorum that included this node. After a membership change,
+   * that requires all peers.
    */
   get quorumResponded(): boolean {
     return this.#isInitialCluster ? this.#terms.size >= this.#requiredCount : this.allResponded;

@@ -1,3 +1,6 @@
+// Log repair: a node whose log was corrupted or rolled back receives the log again from the leader, and does not vote
+// until then. This applies to the meta group, of which every node is a member. A damaged shard replica is replaced
+// instead (ts/multiraft/shards/lost-replicas.ts). Peers report their terms in the *hello*, their handshake message.
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
@@ -11,7 +14,7 @@ import type { RecoveryQuorum } from './recovery-quorum.js';
  * - `catchingUp`: the node follows the leader and acknowledges entries, but neither votes nor campaigns.
  * - `persisting`: the log is complete again, and the node is making that fact durable.
  */
-export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
+export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persisting';
 
 // SAFETY: a replica has lost entries that it acknowledged, or a vote that it granted.
 //
@@ -42,23 +45,25 @@ export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
 // Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
   readonly #recoveryQuorum: RecoveryQuorum;
+  /** `known` is false if the extent of the loss is unknown. The `maybe` fields bound what the lost part contained. */
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
   #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader
   #startCommit = 0; // The commit index when catch-up began. All later entries are received without a gap.
+  /** True once a configuration after `#startCommit` has been adopted. */
   #hasFreshConf = false;
 
   constructor(damage: LogDamage | undefined, recoveryQuorum: RecoveryQuorum) {
     this.#recoveryQuorum = recoveryQuorum;
     this.#damage = damage;
-    this.#phase = damage === undefined ? 'whole' : 'asking';
+    this.#phase = damage === undefined ? 'intact' : 'collectingTerms';
   }
 
   /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
   suspectDataLoss(description: string): boolean {
-    if (this.#phase !== 'whole' && this.#damage?.known === false) return false;
+    if (this.#phase !== 'intact' && this.#damage?.known === false) return false;
     this.#damage = { description, maybeIndex: 0, maybeTerm: 0, maybeVote: 0, known: false, storeAhead: false };
-    this.#phase = 'asking';
+    this.#phase = 'collectingTerms';
     return true;
   }
 
@@ -67,12 +72,12 @@ export class LogRepair {
   }
 
   get isCollectingTerms(): boolean {
-    return this.#phase === 'asking';
+    return this.#phase === 'collectingTerms';
   }
 
   /** A warning for the operator, or an empty string if the log is intact. */
   get problem(): string {
-    if (this.#phase === 'whole') return '';
+    if (this.#phase === 'intact') return '';
     const activity = this.isCollectingTerms
       ? this.#recoveryQuorum.describe(this.#damage?.known === false)
       : 'it is catching up from the leader';
@@ -86,14 +91,14 @@ export class LogRepair {
 
   /** Called when the configuration at `index` was adopted, from the log or from a snapshot. */
   onConfAdopted(index: number): void {
-    if (this.#phase === 'filling' && index > this.#startCommit) this.#hasFreshConf = true;
+    if (this.#phase === 'catchingUp' && index > this.#startCommit) this.#hasFreshConf = true;
   }
 
   /** Records the commit index in a leader's message. */
   onMessage(message: Message): void {
     if (message.type !== 'append' && message.type !== 'heartbeat' && message.type !== 'snapshot') return;
     const { term, commit } = message;
-    if (this.#phase !== 'filling' || term < this.#leaderCommit.term) return;
+    if (this.#phase !== 'catchingUp' || term < this.#leaderCommit.term) return;
     this.#leaderCommit = {
       term,
       commit: term > this.#leaderCommit.term ? commit : Math.max(commit, this.#leaderCommit.commit),
@@ -106,24 +111,24 @@ export class LogRepair {
    */
   advance(raft: RaftNode, isPersisted: boolean): boolean {
     switch (this.#phase) {
-      case 'whole':
+      case 'intact':
         return false;
-      case 'asking':
+      case 'collectingTerms':
         if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded))
           return false;
         raft.setVotingEnabled(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
         this.#startCommit = raft.commit;
         this.#hasFreshConf = false;
-        this.#phase = 'filling';
+        this.#phase = 'catchingUp';
         return true;
-      case 'filling':
+      case 'catchingUp':
         if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
         raft.setVotingEnabled(true);
-        this.#phase = 'noting';
+        this.#phase = 'persisting';
         return true;
-      case 'noting':
+      case 'persisting':
         if (!isPersisted) return false;
-        this.#phase = 'whole';
+        this.#phase = 'intact';
         return true;
     }
   }

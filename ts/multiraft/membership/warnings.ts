@@ -63,18 +63,19 @@ export class MembershipWarnings {
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
 
+  /** Called when the cluster has recorded another id than `uid` for this node's data directory. */
   onIdentityMismatch(reason: string, uid: Uid): void {
     this.#exclusionWarning =
       `node ${this.#id} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
       'restore the original directory, or join as a new node (--join)';
-    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_REPLICA_UNKNOWN', uid });
+    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_IDENTITY_MISMATCH', uid });
   }
 
   /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
   onListenStatus(problem: string): void {
     this.#listenWarning = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
-    if (problem === '') this.#logger.info('now listening for peers', { replica: this.#id });
-    else this.#logger.warn(problem, { replica: this.#id });
+    if (problem === '') this.#logger.info('now listening for peers', { node: this.#id });
+    else this.#logger.warn(problem, { node: this.#id });
   }
 }
 

@@ -4,7 +4,8 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
 /**
- * Counts, for each peer, the locally led groups in which it lags. Those groups share the peer's catch-up rate limit.
+ * Counts, for each peer, the groups that this node leads and in which the peer's replica lags. Those groups share the
+ * peer's catch-up rate limit.
  */
 export class LaggingFollowers {
   readonly #groupCountByNode = new Map<number, number>();
@@ -14,7 +15,7 @@ export class LaggingFollowers {
     this.#lagBytesMin = catchUpAppendBytes(appendBytesMax);
   }
 
-  /** Returns the count for the node that hosts `replica`, and at least 1. */
+  /** Returns the count for the node that hosts the replica, and at least 1. */
   readonly laggingGroupCount = (replica: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replica)) ?? 1;
 
   /** Called on each tick, and when a peer reconnects. */

@@ -1,7 +1,10 @@
 import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 
-/** The delay grows with the number of active groups: the more groups share the load, the rarer each one's appends. */
+/**
+ * The delay is this value times the number of active groups, because the more groups share the load, the longer each
+ * waits for its next append.
+ */
 const DELAY_PER_GROUP_MS = 5;
 const NO_MESSAGES: readonly Message[] = [];
 
@@ -53,7 +56,7 @@ export class CommitPiggyback {
     });
   }
 
-  /** Ends the delay, so that the kept heartbeats are sent in the next turn. */
+  /** Ends the delay, so that the kept heartbeats are sent when the replica is next processed. */
   readonly flushSoon = (): void => {
     this.#due = true;
     this.#schedule();

@@ -5,7 +5,10 @@ import type { Network } from '../../transport/network.js';
 /** `sendThrottled` sends the same message at most once per interval. */
 const REPEAT_INTERVAL_MS = 100;
 
-/** Queues outgoing control messages, and sends those of a turn in one batch per node. */
+/**
+ * Queues outgoing control messages, which nodes exchange about groups outside the Raft protocol. All messages that are
+ * queued in one turn (iteration of the event loop) are sent in one batch per node.
+ */
 export class ControlMessageSender {
   readonly #network: Network;
   readonly #clock: Clock;
@@ -44,7 +47,7 @@ export class ControlMessageSender {
 
   /**
    * Passes the queued messages to the network, and returns whether there were any. Delivery is not guaranteed: senders
-   * repeat their messages, and `AntiEntropy` repairs missed descriptors.
+   * repeat their messages, and `AntiEntropy` repairs missed shard map updates.
    */
   flush(): boolean {
     if (this.#queued.size === 0) return false;

@@ -15,15 +15,15 @@ import { Inbox } from './inbox.js';
 
 export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
   readonly admission: Admission;
-  /** This node's replica of the meta group. */
+  /** This node's replica of the meta group, the Raft group of which every node is a member. */
   readonly metaReplica: Replica<Waiter>;
   readonly scheduler: Scheduler<Waiter>;
   readonly service: MultiRaftService<Waiter>;
 }
 
 /**
- * Implements the network's callbacks: routes handshakes, connection changes and frames to the components that handle
- * them.
+ * Implements the network's callbacks for `MultiRaft`: routes handshake messages (hellos), connection changes and frames
+ * to the components that handle them.
  */
 export class PeerEvents<Waiter> implements NetworkHandler {
   readonly multiRaft: MultiRaft<Waiter>;
@@ -74,7 +74,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
 
   onConnected(node: number, connected: boolean): void {
     const { id: localNodeId, admission, scheduler, service, logger } = this.#options;
-    logger.info(connected ? 'peer connected' : 'peer disconnected', { localNodeId, peer: node });
+    logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
     // Must come first: a replica forgets its leader when it is notified of the disconnection.
     scheduler.quiescence.onConnectionChange(node);
     if (connected) {
@@ -104,6 +104,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     this.multiRaft.requestTurn();
   }
 
+  /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const { service, scheduler, fail } = this.#options;
     if (this.multiRaft.isStopped) return;
@@ -121,26 +122,28 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     this.multiRaft.requestTurn();
   }
 
+  /** Dispatches the messages about groups that are not part of the Raft protocol (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
     for (const message of decodeControlMessages(head)) {
-      // A node under log repair still accepts requests, so it needs shard descriptors even though it does not
-      // participate.
-      if (message.type === 'shard') descriptorBroadcast.onDescriptor(message);
-      else if (message.type === 'known') antiEntropy.onDigest(from, message.sums);
-      else if (message.type === 'misses' || message.type === 'unheard')
+      // A node that is repairing its log does not participate in Raft, but still routes client requests. It therefore
+      // needs the shard descriptors (key ranges, members and leaders).
+      if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
+      else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
+      else if (message.type === 'unreachableCount' || message.type === 'reconnect')
         partitionDetector.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
-      else if (message.type === 'rest' || message.type === 'rests' || message.type === 'woken')
+      else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
         this.#onQuiesceMessage(from, message);
-      else if (message.type === 'split' || message.type === 'place' || message.type === 'lead')
+      else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
         this.#onPlacementCommand(from, message);
       else lifecycle.onControlMessage(from, message);
-      if (message.type === 'lost') this.#onPlacementCommand(from, message);
+      if (message.type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }
 
+  /** Executes a command to split or move a shard. If the sender's shard map is stale, replies with the descriptor. */
   #onPlacementCommand(from: number, message: ControlMessage): void {
     const { scheduler } = this.#options;
     if (!scheduler.placementCommands.handle(message)) scheduler.descriptorBroadcast.sendDescriptor(from, message.group);

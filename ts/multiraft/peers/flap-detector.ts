@@ -1,13 +1,13 @@
 /**
- * A link that breaks this often within `FLAP_WINDOW_MS` counts as partitioned. That happens if it drops only large
- * packets.
+ * A link that breaks this often within `FLAP_WINDOW_MS` is treated as partitioned. For example, a link that drops only
+ * large packets keeps reconnecting and breaking.
  */
 const FLAP_DISCONNECTS = 3;
 const FLAP_WINDOW_MS = 60_000;
 
 /**
- * Detects links that break repeatedly. The count is per incarnation of the peer, because a restart is not a link
- * failure.
+ * Detects links that break repeatedly. The count starts over when the peer's incarnation (the random id of its current
+ * process start) changes, because a restart is not a link failure.
  */
 export class FlapDetector {
   readonly #links = new Map<number, { readonly incarnation: string; disconnectTimes: readonly number[] }>();

@@ -6,7 +6,6 @@ import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
 export interface InboxOptions<Waiter> {
-  /** The id of this node. */
   readonly id: number;
   readonly find: (group: number) => Replica<Waiter> | undefined;
   /** Called with a message for a replica that is not on this node. */
@@ -32,6 +31,9 @@ export class Inbox<Waiter> {
   }
 
   /**
+   * Passes each message of a frame from node `from` to its replica. `head` holds the encoded messages, and `tail` holds
+   * the log entries of the appends.
+   *
    * @throws EraftError `ERAFT_BAD_REQUEST` if a message is invalid. That closes the connection, but does not fail the
    *   node.
    */

@@ -20,9 +20,11 @@ const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
-  /** The group id. */
   readonly id: number;
-  /** Returns whether an append that waited for a disk read is still valid in the current term and log epoch. */
+  /**
+   * Returns whether an append that waited for a disk read is still valid in the current term and log epoch. The epoch
+   * increases whenever entries in the replica's log are replaced.
+   */
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
   isAcknowledged(append: Append): boolean;
@@ -40,6 +42,7 @@ interface QueuedAppend {
 /** The outgoing messages for one node. */
 interface PeerQueue {
   messages: OutgoingMessage[];
+  /** The encoded log entries (records) of the appends, which follow the messages in the frame. */
   tail: Uint8Array[];
   tailBytes: number;
   /** The pooled buffers that `tail` refers to. */
@@ -51,7 +54,7 @@ interface PeerQueue {
 }
 
 /**
- * Combines the messages of all groups in a turn into one frame per node.
+ * Combines the messages that all groups produce in one turn (iteration of the event loop) into one frame per node.
  *
  * The records of an append come from the WAL's in-memory tail or, for a lagging follower, from disk. During a disk
  * read, the group's later appends to that follower wait, because it would reject them out of order. Heartbeats and the
@@ -64,6 +67,7 @@ export class Outbox {
   /** Keyed by node id. */
   readonly #queues = new Map<number, PeerQueue>();
   readonly #nodesToFlush = new Set<number>();
+  /** An append-only buffer for records that are read from memory. It is replaced when it is full. */
   #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
   #arenaUsed = 0;
   readonly #pool: Uint8Array[] = [];
@@ -148,7 +152,8 @@ export class Outbox {
 
   /**
    * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
-   * overwritten, so followers that receive the same records share them.
+   * overwritten, so followers that receive the same records share them. If the arena is too small, `readTail` returns
+   * the negated size that it needs.
    */
   #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
     const last = this.#lastRead;

@@ -10,7 +10,10 @@ import { FlapDetector } from './flap-detector.js';
 const REPORT_INTERVAL_MS = 1_000;
 /** Older reports are ignored, because their sender may be paused. */
 const REPORT_TTL_MS = 2.5 * REPORT_INTERVAL_MS;
-/** Allows for nodes noticing a peer's failure or return at different times. */
+/**
+ * How long a node's count must stay above the minimum before its link counts as broken. Nodes notice a peer's failure
+ * or return at different times.
+ */
 const GRACE_MS = 3 * REPORT_INTERVAL_MS;
 /**
  * How long a link still counts as broken after it recovers, so that a flapping link does not move leaders back and
@@ -21,12 +24,11 @@ const HOLD_DOWN_MS = 30_000;
 const YIELD_WARNING =
   'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
 
-export type ConnectivityMessage = ControlMessage & { type: 'misses' | 'unheard' };
+export type ConnectivityMessage = ControlMessage & { type: 'unreachableCount' | 'reconnect' };
 
 export interface PartitionDetectorOptions<Waiter> {
-  /** The id of this node. */
   readonly id: number;
-  /** This node's replica of the meta group. */
+  /** This node's replica of the meta group, whose configuration lists the nodes of the cluster. */
   readonly metaGroup: Replica<Waiter>;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
@@ -49,7 +51,7 @@ export class PartitionDetector<Waiter> {
   readonly #options: PartitionDetectorOptions<Waiter>;
   /** The number of peers that each node, including this one, cannot reach. */
   readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
-  /** For each node whose count is above the minimum, the time since when it has been. */
+  /** For each node whose count is above the minimum, the time at which it rose above it. */
   #worseSince = new Map<number, number>();
   /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
@@ -73,7 +75,7 @@ export class PartitionDetector<Waiter> {
 
   onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
     const { network } = this.#options;
-    if (message.type === 'misses') {
+    if (message.type === 'unreachableCount') {
       if (message.confIndex === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
     } else if (network.connected(from)) network.disconnect(from);
   }
@@ -98,10 +100,19 @@ export class PartitionDetector<Waiter> {
     const wasBroken = this.#brokenAt.has(id);
     this.#updateBrokenLinks(now);
     if (!wasBroken && this.#brokenAt.has(id))
-      this.#options.logger.warn(YIELD_WARNING, { event: 'yielding-leadership', replica: id, away: this.#disconnected });
+      this.#options.logger.warn(YIELD_WARNING, {
+        event: 'yielding-leadership',
+        node: id,
+        unreachable: this.#disconnected,
+      });
     if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
       for (const node of connected)
-        controlMessages.send(node, { type: 'misses', group: metaGroup.id, confIndex: this.#confIndex, count });
+        controlMessages.send(node, {
+          type: 'unreachableCount',
+          group: metaGroup.id,
+          confIndex: this.#confIndex,
+          count,
+        });
     if (this.#brokenAt.get(id) === now) for (const group of this.#options.groups()) this.#yieldLeadership(group, count);
   }
 
@@ -112,7 +123,7 @@ export class PartitionDetector<Waiter> {
   #notifyOneWayLinks(disconnected: readonly number[]): void {
     const { metaGroup, controlMessages } = this.#options;
     for (const node of disconnected)
-      if (this.#disconnected.includes(node)) controlMessages.send(node, { type: 'unheard', group: metaGroup.id });
+      if (this.#disconnected.includes(node)) controlMessages.send(node, { type: 'reconnect', group: metaGroup.id });
     this.#disconnected = disconnected;
   }
 

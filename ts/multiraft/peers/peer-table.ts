@@ -9,15 +9,19 @@ const UNKNOWN_PEER: PeerInfo = {
   ...{ isRepairing: false, error: null },
 };
 
-/** The details from a peer's last hello, and its current connection error. */
+/** The details from a peer's last hello (its handshake message), and its current connection error. */
 export interface PeerInfo {
   clientAddress: string;
   labels: Labels;
   peerAddress: string;
+  /** The random id of the peer's data directory. */
   uid: string;
-  /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
+  /**
+   * The highest feature level (version of replicated behaviour) that the peer supports, or zero if it has not sent a
+   * hello.
+   */
   levelMax: number;
-  /** True while the peer is under log repair, and does not vote. */
+  /** True while the peer is repairing a damaged log, and does not vote. */
   isRepairing: boolean;
   /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
   error: PeerError | null;
@@ -63,14 +67,17 @@ export class PeerTable {
     return (
       errors.findLast(
         (peerError) =>
-          peerError?.source === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.isAuthenticated,
+          peerError?.source === 'peer' && peerError.code === 'ERAFT_DUPLICATE_NODE' && peerError.isAuthenticated,
       )?.reason ?? ''
     );
   }
 
-  /** Returns whether peer `id` has refused this node as not being a member. */
+  /**
+   * Returns whether the peer has refused this node as a non-member. A refusal because of a wrong data directory does
+   * not count; it has a non-zero `subjectNode`.
+   */
   isRejectedBy(id: ReplicaId): boolean {
     const error = this.peers.get(id)?.error;
-    return error?.source === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.subjectNode === 0;
+    return error?.source === 'peer' && error.code === 'ERAFT_IDENTITY_MISMATCH' && error.subjectNode === 0;
   }
 }

@@ -1,3 +1,6 @@
+// Each node caches a *descriptor* (key range, members and leader) of every shard in its *shard map*. Leaders broadcast
+// changed descriptors, and the exchange in this file repairs the broadcasts that were lost. Descriptors are divided
+// into buckets, each with its own digest.
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
@@ -5,6 +8,7 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 const DIGEST_INTERVAL_MS = 1_000;
 
 export interface AntiEntropyOptions {
+  /** Every control message names a group. Digests name the meta group, of which every node is a member. */
   readonly metaGroupId: number;
   readonly shardMap: ShardMapCache;
   readonly controlMessages: ControlMessageSender;
@@ -47,11 +51,11 @@ export class AntiEntropy {
     const { total, buckets } = shardMap.digest;
     if (sums.length > 1)
       for (const descriptor of shardMap.descriptorsDifferingFrom(sums))
-        controlMessages.send(from, { type: 'shard', ...descriptor });
+        controlMessages.send(from, { type: 'descriptor', ...descriptor });
     else if (sums[0] !== total) this.#sendDigest(from, buckets);
   }
 
   #sendDigest(node: number, sums: readonly number[]): void {
-    this.#options.controlMessages.send(node, { type: 'known', group: this.#options.metaGroupId, sums });
+    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums });
   }
 }

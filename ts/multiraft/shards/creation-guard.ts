@@ -1,3 +1,6 @@
+// A split moves part of a *parent* group's key range to a new *child* group, whose replicas inherit the ids of the
+// parent's replicas. The *meta group* stores the cluster's metadata. It splits only once, when it hands all user keys
+// to the first shard. A *tombstone* is a durable mark that a replica id must never be used on this node again.
 import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, Storage } from '../../storage/index.js';
@@ -6,10 +9,9 @@ import type { Replica } from '../replica.js';
 export interface CreationGuardOptions<Waiter> {
   readonly storage: Storage;
   readonly id: number;
-  /** The id of the meta group. */
   readonly metaGroupId: number;
   readonly find: (metaGroupId: number) => Replica<Waiter> | undefined;
-  /** Returns whether the local replica of the meta group is under log repair. */
+  /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
 }
 
@@ -35,7 +37,7 @@ export class CreationGuard<Waiter> {
     this.#options = options;
   }
 
-  /** Returns whether this node may create `replica`, which a split of `parent` has assigned to it. */
+  /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
   mayInheritId(parent: number, replica: ReplicaId): boolean {
     const { find, metaGroupId, isRepairing } = this.#options;
     return find(parent)?.raft.id === replica && !(parent === metaGroupId && isRepairing());
@@ -50,8 +52,9 @@ export class CreationGuard<Waiter> {
   }
 
   /**
-   * The replica of the first shard to tombstone before the meta group's repair ends. Zero if the meta group has never
-   * split, and null if that is not known yet.
+   * The id of the first shard's replica that must be tombstoned before the meta group's repair ends. Zero if the meta
+   * group has never split, and null if that is not known yet. After its split, the meta group's range is marked
+   * `system`.
    */
   get replicaToTombstone(): ReplicaId | null {
     const { storage, metaGroupId, id, find } = this.#options;

@@ -12,7 +12,6 @@ import type { Replica } from '../replica.js';
 const MEASURE_INTERVAL_MS = 5_000;
 
 export interface DescriptorBroadcastOptions<Waiter> {
-  /** The id of this node. */
   readonly id: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
@@ -31,8 +30,9 @@ interface BroadcastState {
 }
 
 /**
- * Keeps the shard maps of all nodes current: a leader broadcasts its shard's descriptor whenever it changes.
- * `AntiEntropy` repairs lost broadcasts.
+ * Keeps the shard maps of all nodes current. A shard map is a node's cache of *descriptors*, each with one shard's key
+ * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes, and `AntiEntropy` repairs
+ * lost broadcasts.
  */
 export class DescriptorBroadcast<Waiter> {
   readonly #options: DescriptorBroadcastOptions<Waiter>;
@@ -57,8 +57,8 @@ export class DescriptorBroadcast<Waiter> {
   }
 
   /**
-   * Broadcasts the changed descriptors of this turn's replicas. A follower broadcasts only once after it starts, in
-   * case no other node knows the group. Returns whether the local shard map has changed.
+   * Broadcasts the changed descriptors of the replicas that have just run. A follower broadcasts only once after it
+   * starts, in case no other node knows the group. Returns whether the local shard map has changed.
    */
   broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
@@ -69,7 +69,10 @@ export class DescriptorBroadcast<Waiter> {
     return version !== this.#options.shardMap.version;
   }
 
-  /** Broadcasts the parents and children of a split. Any replica may do so; the leaders add their identity later. */
+  /**
+   * Broadcasts the descriptors of the old and new shards after a split. Any replica may do so. A follower's broadcast
+   * names no leader, which the leader's own broadcast adds later.
+   */
   onSplit(groups: readonly Replica<Waiter>[]): void {
     for (const group of groups) this.#broadcastIfChanged(group);
   }
@@ -77,7 +80,7 @@ export class DescriptorBroadcast<Waiter> {
   /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
   sendDescriptor(node: number, id: number): void {
     const descriptor = this.#options.shardMap.rawDescriptor(id);
-    if (descriptor) this.#options.controlMessages.send(node, { type: 'shard', ...descriptor });
+    if (descriptor) this.#options.controlMessages.send(node, { type: 'descriptor', ...descriptor });
   }
 
   onDescriptor(descriptor: ShardDescriptor): void {
@@ -92,7 +95,8 @@ export class DescriptorBroadcast<Waiter> {
   }
 
   /**
-   * If the shard map names this node as the leader but it has stepped down, broadcasts that. No other node may know it.
+   * Broadcasts that this node has stepped down, if the shard map still names it as the leader. Other nodes may have no
+   * other way to find out.
    */
   #retractLeadership(id: number): void {
     const descriptor = this.#options.shardMap.rawDescriptor(id);
@@ -124,7 +128,7 @@ export class DescriptorBroadcast<Waiter> {
     const { shardMap, connectedPeers, controlMessages } = this.#options;
     if (!shardMap.merge(descriptor)) return;
     const merged = shardMap.rawDescriptor(descriptor.group) ?? descriptor;
-    for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'shard', ...merged });
+    for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'descriptor', ...merged });
   }
 
   #buildDescriptor({ id, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {

@@ -12,9 +12,9 @@ interface BufferedVote {
 }
 
 /**
- * Handles messages that arrive before their replica exists, because nodes apply a split at different times. Vote
- * requests are buffered, which Raft sees as network delay. A leader's messages are dropped, and only the sender is
- * remembered.
+ * Handles messages that arrive before their replica exists. That happens because a shard split creates a new group, and
+ * nodes apply the split at different times. Vote requests are buffered, which Raft sees as network delay. A leader's
+ * messages are dropped, and only the sender is remembered.
  */
 export class EarlyMessages {
   readonly #clock: Clock;

@@ -18,7 +18,7 @@ export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
   /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly isParticipating: () => boolean;
   readonly find: (group: number) => Replica<Waiter> | undefined;
-  /** Returns whether the local replica of the meta group is under log repair. */
+  /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
   /** Returns the nodes that have a replica of the group, according to the shard map. */
   readonly nodesOf: (group: number) => readonly number[];
@@ -26,7 +26,7 @@ export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
   readonly onReplicaRemoved: (localReplica: Replica<Waiter>) => void;
 }
 
-/** The local replica of a shard, with its bookkeeping. The meta group has none. */
+/** The local replica of a shard, with its bookkeeping. */
 interface LocalShard<Waiter> {
   readonly localReplica: Replica<Waiter>;
   readonly members: ShardMembers;
@@ -41,16 +41,18 @@ const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000;
 const NO_KEY = new Uint8Array(0);
 
 /**
- * Creates and destroys the shard replicas on this node.
+ * Creates and destroys the shard replicas on this node. The replica of the *meta group*, which stores the cluster's
+ * metadata, always exists and is not managed here.
  *
- * A replica is created by a local split, or on request of its group's leader. It is destroyed after a membership change
- * has removed it, and its id is never used again.
+ * A replica is created on request of its group's leader, or when a local *parent* group splits off part of its key
+ * range into a *child* group. It is destroyed after a membership change has removed it, and its id is never used again.
+ * A *lost* replica may have lost data, and stays stopped until its group has removed it.
  *
  * SAFETY: a replica was removed, but some node does not know that yet.
  * Claim:   no replica ever votes or acknowledges under that id again.
- * Why:     a tombstone with the id is made durable before any data is deleted (`Storage.remove`), and no replica of
- *          that group with an id up to the tombstone's is created again. Members send removal notices only for ids that
- *          a committed configuration has dropped, and ids are not reused.
+ * Why:     a tombstone with the id is made durable before any data is deleted (`Storage.removeReplica`), and no replica
+ *          of that group with an id up to the tombstone's is created again. Members send removal notices only for ids
+ *          that a committed configuration has dropped, and ids are not reused.
  * Assumes: the transport has authenticated the sender.
  * Tested:  test/kv/placement.test.ts
  */
@@ -67,7 +69,7 @@ export class ReplicaLifecycle<Waiter> {
 
   constructor(options: ReplicaLifecycleOptions<Waiter>) {
     this.#options = options;
-    this.#tombstones = new Map(options.storage.tombstones().map(({ group, replica }) => [group, replica]));
+    this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
     const nodesOf = (group: number): readonly number[] => options.nodesOf(group).filter((node) => node !== options.id);
     this.#lost = new LostReplicas({ ...options, nodesOf });
@@ -162,14 +164,14 @@ export class ReplicaLifecycle<Waiter> {
   onUnknownReplica(from: number, group: number, message: Message): void {
     if (this.#deleting.has(group) || this.#lost.has(group)) return;
     if (message.to <= (this.#tombstones.get(group) ?? 0)) {
-      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica: message.to });
+      this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: message.to });
       return;
     }
     if (message.type === 'vote' || message.type === 'preVote') this.#earlyMessages.bufferVote(group, message);
     else if (message.type === 'append' || message.type === 'heartbeat')
       this.#earlyMessages.recordDroppedLeaderMessage(group, message);
     else return;
-    this.#options.controlMessages.sendThrottled(from, { type: 'absent', group });
+    this.#options.controlMessages.sendThrottled(from, { type: 'replicaMissing', group });
   }
 
   /**
@@ -179,18 +181,18 @@ export class ReplicaLifecycle<Waiter> {
   acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
     const { id: group, conf, raft } = localReplica;
     if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
-    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'gone', group, replica: from });
+    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
     return false;
   }
 
   onControlMessage(from: number, message: ControlMessage): void {
     const shard = this.#shards.get(message.group);
-    if (message.type === 'absent' && shard !== undefined) this.#requestCreation(from, shard);
-    else if (message.type === 'here' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
-    else if ((message.type === 'whether' || message.type === 'lost') && shard !== undefined)
+    if (message.type === 'replicaMissing' && shard !== undefined) this.#requestCreation(from, shard);
+    else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
+    else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
-    else if (message.type === 'summons') this.#onCreateRequest(from, message, shard);
-    else if (message.type === 'gone') this.#onRemovalNotice(message.group, message.replica, shard);
+    else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
+    else if (message.type === 'replicaRemoved') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
   #onRemovalNotice(group: number, replica: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
@@ -200,16 +202,16 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Destroys the replicas that were removed from their groups. Quiescent replicas are skipped, because they have a
-   * leader that counts them as members.
+   * Destroys the replicas that were removed from their groups. Idle replicas that have stopped ticking are skipped,
+   * because they have a leader that counts them as members.
    */
   tick(activeReplicas: Iterable<Replica<Waiter>>): void {
     this.#lost.tick();
     for (const [group, replica] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replica);
-    for (const replica of activeReplicas) {
-      const shard = this.#shards.get(replica.id);
+    for (const localReplica of activeReplicas) {
+      const shard = this.#shards.get(localReplica.id);
       if (shard === undefined) continue;
-      const { role, transferee } = replica.raft;
+      const { role, transferee } = localReplica.raft;
       if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
       else this.#checkMembership(shard);
     }
@@ -227,7 +229,8 @@ export class ReplicaLifecycle<Waiter> {
     shard.lastMembershipCheckAt = now;
     const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
     peers.delete(this.#options.id);
-    for (const peer of peers) this.#options.controlMessages.send(peer, { type: 'whether', group, replica: members.id });
+    for (const peer of peers)
+      this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
   }
 
   /**
@@ -246,12 +249,12 @@ export class ReplicaLifecycle<Waiter> {
     const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
     this.#options.controlMessages.sendThrottled(node, {
-      type: 'summons',
+      type: 'createReplica',
       group,
       replica,
       isVoter,
       index,
-      confIndex: bytes,
+      conf: bytes,
       start,
     });
   }
@@ -268,28 +271,29 @@ export class ReplicaLifecycle<Waiter> {
 
   #onCreateRequest(
     from: number,
-    message: ControlMessage & { type: 'summons' },
+    message: ControlMessage & { type: 'createReplica' },
     existing: LocalShard<Waiter> | undefined,
   ): void {
-    const { group, replica, isVoter, index, confIndex, start } = message;
+    const { group, replica, isVoter, index, conf, start } = message;
     if (nodeOf(replica) !== this.#options.id || group === this.#options.metaGroupId || this.#deleting.has(group))
       return;
     if (existing !== undefined || this.#lost.has(group)) {
+      // The request implies that any local replica with a lower id was removed.
       this.#onRemovalNotice(group, replica - 1, existing);
       return;
     }
     const { stateMachine, log } = this.#options.storage;
     const startKey = Buffer.from(start, 'latin1');
     if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
-    // Check this after the key ranges: the apply thread may split one of them concurrently, and this group may descend
-    // from that child.
+    // Check this after the key ranges: the storage engine may split one of them concurrently, and this group may
+    // descend from the resulting child.
     if (this.#options.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and the next turn starts its replica.
     if (stateMachine.keyRange(group) !== null) return;
-    const members = decodeGroupConf(Buffer.from(confIndex, 'base64'));
+    const members = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isTombstoned = replica <= (this.#tombstones.get(group) ?? 0);
     if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(members.parent, replica))) {
-      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica });
+      this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica });
       return;
     }
     log.saveConf(group, index, encodeGroupConf(members));
@@ -297,7 +301,8 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Includes groups that are being deleted, because a split that they executed may still be on its way into the store.
+   * Yields each local group with its start key. Includes groups that are being deleted, because one of their splits may
+   * not have been written to the store yet.
    */
   *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
     yield [this.#options.metaGroupId, NO_KEY];
@@ -331,16 +336,16 @@ export class ReplicaLifecycle<Waiter> {
     });
     localReplica.raft.setVotingEnabled(this.#options.isParticipating());
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
-    logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
+    logger.info('added a shard replica', { event: 'replica-added', node, group });
     this.#options.onReplicaAdded(localReplica);
     const leader = this.#earlyMessages.takeLeader(group);
-    if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'here', group });
+    if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'replicaCreated', group });
     return localReplica;
   }
 
   #remove({ localReplica, members }: LocalShard<Waiter>): void {
     const { id: group } = localReplica;
-    this.#options.logger.info('removing a shard replica', { replica: this.#options.id, group });
+    this.#options.logger.info('removing a shard replica', { node: this.#options.id, group });
     this.#stopReplica(localReplica);
     this.#deleteReplica(group, members.id);
   }

@@ -64,7 +64,7 @@ export class LostReplicas {
     this.#lastReportAt = now;
     for (const [group, replica] of this.#replicas) {
       for (const node of this.#options.nodesOf(group))
-        this.#options.controlMessages.send(node, { type: 'lost', group, replica });
+        this.#options.controlMessages.send(node, { type: 'replicaLost', group, replica });
     }
   }
 }

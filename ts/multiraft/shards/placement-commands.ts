@@ -19,7 +19,10 @@ function requestLatest(
   changes.request(change, isLatest, () => isLatest() && latest.delete(key));
 }
 
-/** Executes placement commands on a shard's leader. The sender repeats each command until it has taken effect. */
+/**
+ * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or drop
+ * a replica that has lost data. The sender repeats each command until it has taken effect.
+ */
 export class PlacementCommandHandler<Waiter> {
   readonly #metaGroupId: number;
   readonly #find: (group: number) => Replica<Waiter> | undefined;
@@ -28,7 +31,7 @@ export class PlacementCommandHandler<Waiter> {
   readonly #groupExists: (group: number) => boolean;
   readonly #stateMachine: StateMachine;
 
-  /** @param metaGroupId - Commands never change the members of this group. */
+  /** @param metaGroupId - The group whose members are the nodes of the cluster. Commands never change its members. */
   constructor(
     metaGroupId: number,
     find: (group: number) => Replica<Waiter> | undefined,
@@ -41,7 +44,7 @@ export class PlacementCommandHandler<Waiter> {
     this.#find = find;
   }
 
-  /** Returns false if the command shows that the sender's shard map is stale. */
+  /** Returns false if the command was based on outdated information about the shard. */
   handle(command: ControlMessage): boolean {
     const replica = this.#find(command.group);
     if (replica?.raft.role !== 'leader') return false;
@@ -49,15 +52,17 @@ export class PlacementCommandHandler<Waiter> {
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
     if (command.type === 'split' && isUpToDate)
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
-    else if (command.type === 'lead') replica.transferLeadership(replicaOnNode(replica.conf, command.node));
+    else if (command.type === 'transferLeadership')
+      replica.transferLeadership(replicaOnNode(replica.conf, command.node));
     else if (command.type === 'place') isUpToDate = this.#place(replica, command);
-    else if (command.type === 'lost') this.#drop(replica, command.replica);
+    else if (command.type === 'replicaLost') this.#drop(replica, command.replica);
     replica.schedule();
     return isUpToDate;
   }
 
   /**
-   * Rejects a command that was planned for a different configuration, so that a delayed one cannot undo a later change.
+   * Starts moving the shard's replicas to `nodes`. Returns false if the command was planned for a different
+   * configuration, so that a delayed command cannot undo a later change.
    */
   #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.id === this.#metaGroupId || replica.confIndex !== confIndex) return false;
@@ -65,7 +70,10 @@ export class PlacementCommandHandler<Waiter> {
     return true;
   }
 
-  /** Checks the shard's end key, because a midpoint that was computed before another split is no longer valid. */
+  /**
+   * Returns whether the shard still ends at the key that the command expects. A split key that was computed before
+   * another split is no longer valid.
+   */
   #hasExpectedEnd({ group, end }: ControlMessage & { type: 'split' }): boolean {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(group)?.end ?? new Uint8Array(0));
   }

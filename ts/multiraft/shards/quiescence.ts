@@ -1,3 +1,5 @@
+// An idle Raft group *quiesces*, as in CockroachDB: its replicas stop ticking and exchanging heartbeats, so that a node
+// can host many groups. New work *unquiesces* it.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -17,7 +19,7 @@ export interface QuiescenceOptions {
   readonly isConnected: (node: number) => boolean;
 }
 
-export type QuiesceMessage = ControlMessage & { type: 'rest' | 'rests' | 'woken' };
+export type QuiesceMessage = ControlMessage & { type: 'quiesce' | 'quiesced' | 'unquiesce' };
 
 /** The message types that unquiesce a follower, because they need more than a reply. */
 const UNQUIESCING_MESSAGES: ReadonlySet<Message['type']> = new Set([
@@ -59,9 +61,12 @@ export class Quiescence<Waiter> {
   readonly #options: QuiescenceOptions;
   readonly #idle = new Map<Replica<Waiter>, IdlePeriod>();
   readonly #requests = new Map<Replica<Waiter>, QuiesceRequest>();
-  /** The time at which each quiescent replica last confirmed that state, oldest first. */
+  /** For each quiescent replica, the time at which it last agreed to quiesce, oldest first. */
   readonly #quiescentSince = new Map<Replica<Waiter>, number>();
-  /** For each peer, the quiescent replicas whose leader is on that peer, or that lead a follower on it. */
+  /**
+   * For each peer, the quiescent replicas that depend on it: followers whose leader is on that peer, and leaders with a
+   * follower on it.
+   */
   readonly #quiescentByPeer = new Map<number, Set<Replica<Waiter>>>();
   readonly #lastSeenAt = new Map<number, number>();
   #lastLivenessCheckAt = 0;
@@ -85,7 +90,7 @@ export class Quiescence<Waiter> {
     this.unquiesce(replica);
     // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
     if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
-      this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'woken', group });
+      this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'unquiesce', group });
   }
 
   /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
@@ -94,8 +99,8 @@ export class Quiescence<Waiter> {
   }
 
   /**
-   * Unquiesces a replica if its turn has left it leaderless, with an unhealthy disk, or as a leader that is no longer
-   * idle.
+   * Called after a replica has processed its work. Unquiesces it if it now has no leader, has an unhealthy disk, or is
+   * a leader that is no longer idle.
    */
   afterTurn(replica: Replica<Waiter>): void {
     const { role, leader } = replica.raft;
@@ -129,7 +134,7 @@ export class Quiescence<Waiter> {
 
   /**
    * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
-   * @param mayQuiesce - Returns false for the meta group, which always stays active.
+   * @param mayQuiesce - Returns false for the cluster's metadata group, which always stays active.
    */
   tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
     for (const replica of this.activeReplicas) {
@@ -156,20 +161,20 @@ export class Quiescence<Waiter> {
   }
 
   onControlMessage(from: number, message: QuiesceMessage, replica: Replica<Waiter>): void {
-    if (message.type === 'woken') {
+    if (message.type === 'unquiesce') {
       this.onWork(replica);
       return;
     }
     const { raft, id: group } = replica;
     const { term, index } = message;
-    if (message.type === 'rest') {
+    if (message.type === 'quiesce') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
       if (!replica.isCaughtUp) {
         replica.applyNow(); // so that it can agree to the next request
         return;
       }
       this.#quiesce(replica);
-      this.#options.controlMessages.send(from, { type: 'rests', group, term, index });
+      this.#options.controlMessages.send(from, { type: 'quiesced', group, term, index });
       return;
     }
     const request = this.#requests.get(replica);
@@ -188,7 +193,7 @@ export class Quiescence<Waiter> {
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
     if (raft.conf.voteResult(isReachable) !== 'won') return;
     this.#requests.set(replica, { index, term, pendingNodes });
-    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'rest', group, term, index });
+    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'quiesce', group, term, index });
     if (pendingNodes.size === 0) this.#quiesce(replica);
   }
 

@@ -8,8 +8,8 @@ import type { KnownMembers } from '../membership/recovery-quorum.js';
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * The members of a shard. They are plain replica ids, because node identity, addresses and data loss are tracked by the
- * meta group's `Membership`.
+ * The members of a shard's Raft group. They are plain replica ids, so several methods have nothing to do. Node
+ * identity, addresses and data loss are tracked once per node, by `Membership`.
  */
 export class ShardMembers implements GroupMembers {
   readonly id: ReplicaId;

@@ -1,3 +1,5 @@
+// A split divides a shard at a key. It is an entry in the log of the *parent* group, which keeps the lower keys. A new
+// *child* group, with replicas on the same nodes, receives the others.
 import type { GroupConf } from '../../proto/group-conf.js';
 import { ROLE } from '../../proto/group-conf.js';
 import { makeReplicaId } from '../../proto/replica-ids.js';

@@ -12,15 +12,15 @@ export interface OfferedSnapshot extends SnapshotPosition {
 
 /** A snapshot that is complete, durable and verified. */
 export interface SnapshotInfo extends OfferedSnapshot {
-  /** The log time of its last entry, in milliseconds. */
+  /** The log time of its last entry, in milliseconds. Log time is the clock that is stored in the log. */
   readonly time: number;
-  /** The first revision that the next record may have. */
+  /** The revision (sequence number) that the first command after the snapshot may receive. */
   readonly nextRevision: number;
   /** The encoded configuration of the replica that created it. Empty if there is none. */
   readonly conf: Uint8Array;
 }
 
-/** Receives either an error or a value. It is called exactly once, in a later turn. */
+/** Receives either an error or a value. It is called exactly once, in a later iteration of the event loop. */
 export type Callback<T> = (error: EraftError | null, value: T | null) => void;
 
 /**
@@ -39,8 +39,9 @@ export interface SnapshotFiles {
   /** Creates a snapshot at the current applied index. Entries continue to be applied while it is written. */
   create(done: Callback<SnapshotInfo>): void;
   /**
-   * Opens a snapshot as a stream, without storing a file, and passes the stream id to `done`. It contains the current
-   * applied state or, if `source` is given, that group's part of a cross-shard snapshot.
+   * Opens a snapshot as a stream, without storing a file, and passes the stream id to `done`. The stream contains the
+   * current applied state. If `source` is given, it instead contains one group's part of a point-in-time view of
+   * several shards (a cross-shard snapshot), which `source` identifies.
    */
   openStream(done: Callback<number>, source?: { readonly cut: number; readonly group: number }): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */

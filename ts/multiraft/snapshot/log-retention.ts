@@ -28,8 +28,8 @@ export class SnapshotLogRetention {
   readonly #followers = new Map<ReplicaId, RecoveringFollower>();
 
   /**
-   * Called when the snapshot at `index` starts being sent to `id`. Resending the same one is not a new attempt, because
-   * compaction did not cause the failure.
+   * Called when the snapshot at `index` starts being sent to a follower. Resending the same snapshot is not a new
+   * attempt, because compaction did not cause the failure.
    */
   onTransferStarted(id: ReplicaId, index: number): void {
     const previous = this.#followers.get(id);
@@ -39,8 +39,8 @@ export class SnapshotLogRetention {
   }
 
   /**
-   * Called when a new snapshot must be created for `id`. Retains the log after it, and counts a new attempt if the
-   * previous snapshot became outdated.
+   * Called when a new snapshot must be created for a follower. Retains the log after it, and counts a new attempt if
+   * the previous snapshot became outdated.
    *
    * @param latestIndex - The index of the latest snapshot, or zero if there is none.
    * @param nextIndexMin - A lower bound for the index of the next snapshot.

@@ -32,6 +32,7 @@ const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 export interface SnapshotManagerOptions {
+  /** The id of the replica's Raft group. */
   readonly group: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
@@ -58,7 +59,7 @@ export interface SnapshotCounts {
   readonly snapshotBytes: number;
   readonly snapshotStreams: number;
   readonly snapshotInstalling: 0 | 1;
-  readonly snapshotsMade: number;
+  readonly snapshotsCreated: number;
   readonly snapshotsSent: number;
   readonly snapshotsInstalled: number;
   readonly snapshotSentBytes: number;
@@ -81,7 +82,7 @@ export class SnapshotManager {
   #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
   #createRetryAt = Number.NEGATIVE_INFINITY;
   #createRequests: CreateRequest[] = [];
-  #pendingInstall: SnapshotPosition | null = null; // waits for the running apply batches to finish
+  #pendingInstall: SnapshotPosition | null = null; // waits until the applier's writes in progress have finished
   #stopped = false;
 
   constructor(options: SnapshotManagerOptions) {
@@ -103,7 +104,7 @@ export class SnapshotManager {
       snapshotIndex: latest?.index ?? 0,
       snapshotBytes: latest?.bytes ?? 0,
       snapshotStreams: snapshotTraffic.streams,
-      snapshotsMade: snapshotTraffic.created,
+      snapshotsCreated: snapshotTraffic.created,
       snapshotsSent: snapshotTraffic.sent,
       snapshotsInstalled: snapshotTraffic.installed,
       snapshotSentBytes: snapshotTraffic.sentBytes,
@@ -143,6 +144,7 @@ export class SnapshotManager {
     else this.sender.onResponse(from, frame.ack);
   }
 
+  /** Returns whether the message may be passed to `RaftNode.step`. See `SnapshotReceiver.mayStep`. */
   mayStep(message: SnapshotMessage): boolean {
     return this.receiver.mayStep(message);
   }
@@ -162,7 +164,7 @@ export class SnapshotManager {
     this.#pendingInstall = point;
   }
 
-  /** Advances the pending installation and all transfers. Called once per turn. */
+  /** Advances the pending installation and all transfers. Called each time the replica is processed. */
   advance(): void {
     const point = this.#pendingInstall;
     if (point !== null && this.#options.applier.pendingBatches === 0) {

@@ -36,7 +36,8 @@ interface IncomingTransfer {
 }
 
 /**
- * Receives one snapshot at a time from the leader. An offer of a different snapshot replaces the transfer in progress.
+ * Receives one snapshot at a time from the leader. The leader first sends an *offer* that describes the snapshot, then
+ * the chunks, and finally Raft's snapshot message. An offer of a different snapshot replaces the transfer in progress.
  *
  * SAFETY: bytes from the network are about to replace the replica's whole state.
  * Claim:   the Raft core learns of a snapshot only when all of it is received, verified and durable, and the old state
@@ -147,6 +148,7 @@ export class SnapshotReceiver {
     this.#unpin();
   }
 
+  /** Returns the reason to reject the offer, or an empty string if it is accepted. */
   #checkOffer(from: number, { term, index }: SnapshotOffer): string {
     const { raft } = this.#options;
     if (term !== raft.term || nodeOf(raft.leader) !== from)
@@ -190,6 +192,7 @@ export class SnapshotReceiver {
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
+  /** An empty `rejection` means success. Transfer id 0 means that this replica knows of no transfer. */
   #reply(to: number, transfer: number, nextChunk: number, rejection: string): void {
     if (
       this.#options.network.send(

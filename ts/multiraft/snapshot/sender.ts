@@ -35,7 +35,9 @@ export interface SnapshotSenderOptions {
   readonly limits: NodeLimits;
   /** Shared by all replicas of the node. */
   readonly snapshotTraffic: SnapshotTraffic;
-  /** Requests a new snapshot from which the log continues. Called repeatedly until one exists. */
+  /**
+   * Requests a snapshot that is recent enough for the retained log to follow it. Called repeatedly until one exists.
+   */
   readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
@@ -43,12 +45,13 @@ export interface SnapshotSenderOptions {
   readonly requestNetworkFlush: () => void;
 }
 
-type Phase = 'queued' | 'offered' | 'sending' | 'held';
+type Phase = 'queued' | 'offered' | 'sending' | 'delivered';
 
 interface Transfer {
   readonly to: ReplicaId;
   /**
-   * A `queued` transfer waits for a snapshot, a free stream or a connection. A `delivered` one has been fully received.
+   * A `queued` transfer waits for a snapshot, for a connection, or for one of the node's `snapshotStreamsMax`
+   * concurrent streams. It is then `offered` (described to the follower), `sending`, and finally `delivered`.
    */
   phase: Phase;
   id: number;
@@ -128,7 +131,7 @@ export class SnapshotSender {
   /** Requeues the unfinished transfers to a node whose connection has ended. */
   onDisconnected(nodeId: number): void {
     for (const transfer of this.#transfers.values()) {
-      if (nodeOf(transfer.to) !== nodeId || transfer.phase === 'held') continue;
+      if (nodeOf(transfer.to) !== nodeId || transfer.phase === 'delivered') continue;
       this.#setPhase(transfer, 'queued'); // the response to the next offer says where to resume
     }
   }
@@ -142,13 +145,17 @@ export class SnapshotSender {
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
     // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
-    const refersToAnyTransfer = number === 0 && phase === 'held';
+    const refersToAnyTransfer = number === 0 && phase === 'delivered';
     if (!refersToAnyTransfer && number !== transfer.id) return;
     if (rejection !== '') {
       this.#fail(transfer, rejection);
       return;
     }
-    if (phase === 'held' || nextChunk > snapshot.chunks || (phase === 'sending' && nextChunk < transfer.ackedChunks))
+    if (
+      phase === 'delivered' ||
+      nextChunk > snapshot.chunks ||
+      (phase === 'sending' && nextChunk < transfer.ackedChunks)
+    )
       return;
     if (phase === 'offered') transfer.nextChunk = nextChunk;
     this.#setPhase(transfer, 'sending');
@@ -160,7 +167,7 @@ export class SnapshotSender {
     else this.#sendNextChunk(transfer, snapshot);
   }
 
-  /** Starts, continues and times out transfers. Called in each turn of the replica, and thus on each tick. */
+  /** Starts, continues and times out transfers. Called each time the replica is processed, and thus on each tick. */
   advance(): void {
     this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
@@ -172,7 +179,7 @@ export class SnapshotSender {
 
   #advance(transfer: Transfer): void {
     const { phase, snapshot } = transfer;
-    if (phase === 'held') return;
+    if (phase === 'delivered') return;
     if (phase === 'queued') {
       this.#start(transfer);
       return;
@@ -257,7 +264,7 @@ export class SnapshotSender {
 
   /** The follower has all chunks, so the Raft core can now send its snapshot message. */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
-    this.#setPhase(transfer, 'held');
+    this.#setPhase(transfer, 'delivered');
     this.#options.snapshotTraffic.sent += 1;
     this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
     if (!this.#options.raft.offerSnapshot(transfer.to, { index, term }))

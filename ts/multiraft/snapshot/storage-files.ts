@@ -4,7 +4,10 @@ import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from './files.js';
 
-/** Implements `SnapshotFiles` on the storage engine, whose responses arrive by request tag. */
+/**
+ * Implements `SnapshotFiles` on the native storage engine. Each asynchronous request carries a numeric tag, by which
+ * `RequestTags` finds the callback for its response.
+ */
 export class StorageSnapshotFiles implements SnapshotFiles {
   readonly #store: SnapshotStore;
   readonly #group: number;

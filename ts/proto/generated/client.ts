@@ -4,14 +4,14 @@
 
 export { BackupReply } from './client/backup-reply.js';
 export { BackupRequest } from './client/backup-request.js';
-export { CloseView } from './client/close-view.js';
+export { CloseReadSnapshot } from './client/close-read-snapshot.js';
 export { CompactReply } from './client/compact-reply.js';
 export { CompactRequest } from './client/compact-request.js';
 export { ErrorReply } from './client/error-reply.js';
 export { FrameHeader } from './client/frame-header.js';
 export { Hello } from './client/hello.js';
+export { JsonBody } from './client/json-body.js';
 export { Leader } from './client/leader.js';
-export { Members } from './client/members.js';
 export { ShardHeader } from './client/shard-header.js';
 export { ShardMap } from './client/shard-map.js';
 export { StatusReply } from './client/status-reply.js';

@@ -7,6 +7,6 @@ export { Hello } from './peer/hello.js';
 export { RaftFrame } from './peer/raft-frame.js';
 export { RaftMessage } from './peer/raft-message.js';
 export { Refusal } from './peer/refusal.js';
+export { SnapshotAck } from './peer/snapshot-ack.js';
 export { SnapshotChunk } from './peer/snapshot-chunk.js';
 export { SnapshotOffer } from './peer/snapshot-offer.js';
-export { SnapshotWant } from './peer/snapshot-want.js';

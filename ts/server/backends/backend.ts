@@ -38,7 +38,9 @@ export interface BackendOptions {
   readonly httpIdleMs: number;
   /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
   readonly httpRequestMs: number;
-  /** Accounts for partly received request bodies, and for frames that are queued on paused connections. */
+  /**
+   * The server-wide memory limit that partly received bodies, and frames queued on paused connections, count against.
+   */
   readonly requestMemory: RequestMemory;
 }
 

@@ -68,8 +68,10 @@ export class UwsBackendResponse implements BackendResponse {
   aborted = false;
   started = false;
   readonly #native: UwsResponse;
+  /** True for a HEAD request, whose response has no body. */
   readonly #headOnly: boolean;
   readonly #idleMs: number;
+  /** True once the handler has supplied the whole response. Part of it may still be unsent. */
   #ended = false;
   /** True once the native response is invalid and must not be called. */
   #finished = false;

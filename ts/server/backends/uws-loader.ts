@@ -30,6 +30,7 @@ export interface UwsResponse {
   onWritable(handler: (offset: number) => boolean): UwsResponse;
   onAborted(handler: () => void): UwsResponse;
   onData(handler: (chunk: ArrayBuffer, last: boolean) => void): UwsResponse;
+  /** Runs `action`, and combines its writes into one system call. */
   cork(action: () => void): UwsResponse;
   upgrade<T>(data: T, key: string, protocol: string, extensions: string, context: unknown): void;
 }

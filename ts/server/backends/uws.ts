@@ -269,6 +269,7 @@ class UwsConnection implements BackendSocket {
     const sendAll = (): void => {
       for (const frame of frames) {
         if (this.#ws === undefined) return;
+        // `true` sends a binary message. The result 2 means that the message was dropped.
         if (ws.send(frame, true) === 2) {
           accepted = false;
           return;

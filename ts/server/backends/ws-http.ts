@@ -53,8 +53,11 @@ export class WsBackendResponse implements BackendResponse {
   readonly #socket: Socket;
   readonly #idleMs: number;
   readonly #pendingResponses: Set<WsBackendResponse>;
+  /** True once the handler has supplied the whole response. Part of it may still be unsent. */
   #ended = false;
+  /** True once the response has been sent completely, or its connection has closed. */
   #finished = false;
+  /** Resolves the pending `drained()` and `finished()` calls. */
   #waiters: (() => void)[] = [];
 
   /** @param pendingResponses - The socket's unfinished responses. This response removes itself when it finishes. */

@@ -44,6 +44,7 @@ export interface HttpStats {
  * cannot crowd out short requests.
  */
 interface ConcurrencyLimit {
+  /** Follows a count in error messages, as in "256 HTTP requests are in flight". */
   readonly description: string;
   readonly max: number;
   active: number;
@@ -81,6 +82,7 @@ export class HttpApi {
     this.#routes = buildRoutes(limits);
   }
 
+  /** Starts serving the API, once the node has recovered its data. Until then, API requests get status 503. */
   attach(deps: HttpDeps): void {
     this.#deps = deps;
   }
@@ -183,7 +185,7 @@ export class HttpApi {
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
     if (handleRequest.path === '/ready') return ready({ deps }); // probes need no authentication
-    // Revoking the credentials aborts reads and watches. A write in flight still gets its response.
+    // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(handleRequest.method) || handleRequest.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(handleRequest.header('authorization'), handleRequest.certificate);
@@ -295,8 +297,9 @@ function buildRoutes({
 }
 
 /**
- * Runs `handle` in a slot of `concurrency`, or throws ERAFT_OVERLOADED. Its argument is true if over half of the slots
- * are in use.
+ * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use.
+ *
+ * @throws ERAFT_OVERLOADED if no slot is free, or if the caller's user already holds its fair share of the slots.
  */
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
@@ -334,6 +337,7 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
   return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', message, {}, { Allow: allow });
 }
 
+/** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
 async function openSession(exchange: RequestContext): Promise<HttpResponse> {
   const { request, deps } = exchange;
   if (request.header('idempotency-key') !== '')

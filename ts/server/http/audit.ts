@@ -1,10 +1,11 @@
-// Audit logging for administrative HTTP requests. Action names match those of frames (ts/kv/auth/frame-auditor.ts).
+// Audit logging for administrative HTTP requests. An action has the same name in the audit log whether it arrives over
+// HTTP or over the binary protocol (ts/kv/auth/frame-auditor.ts).
 import { EraftError } from '../../base/errors.js';
 import type { AuditAction } from '../../kv/auth/audit.js';
 import type { Handler, RequestContext } from './request-context.js';
 import { parseRights } from './users.js';
 
-/** Other parameters are not logged. The handlers reject them, and they could contain a misplaced secret. */
+/** The query parameters that are logged. Any others could contain a secret that was pasted by mistake. */
 const AUDITED_PARAMETERS = [
   'id',
   'by',
@@ -29,7 +30,7 @@ const VALUE_LENGTH_MAX = 256;
 /**
  * Wraps `handler` so that each request is written to the audit log.
  *
- * @param subject - The action name. The request's `op` parameter, if any, is appended to it.
+ * @param actionName - The name in the log. The request's `op` parameter, if any, is appended to it.
  */
 export function audited(subject: string, handler: Handler): Handler {
   return async (exchange) => {
@@ -45,6 +46,7 @@ export function audited(subject: string, handler: Handler): Handler {
   };
 }
 
+/** Describes the request for the audit log. Text that looks like an access token (`eraft_…`) is redacted. */
 function auditActionOf(subject: string, { request, body }: RequestContext): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';

@@ -1,12 +1,14 @@
-// Exactly-once writes over HTTP. An Idempotency-Key names a replicated session and a sequence number in it.
+// Exactly-once writes over HTTP. The Idempotency-Key header names a client session (Raft thesis, §6.3) and a sequence
+// number in it. A session is stored in the Raft group of one shard. The default is the meta group, which has all keys
+// until the first split. The KeyValue client manages its own sessions, so this file encodes write frames directly.
 //
 // SAFETY: requests with the same Idempotency-Key are executed at most once, whichever nodes receive them.
-// Claim:   of all requests with the key `s-n`, at most one changes data, even across crashes and leader changes.
+// Claim:   of all requests for number n of session s, at most one changes data, even across crashes and leader changes.
 // Why:     the session table is replicated state. Batch n of session s is applied only if n follows the session's last
 //          sequence number, and a repeated batch gets its result from the table. This class keeps no such state.
-// Assumes: a session stays in the group that opened it, which the key names. Session ids are revisions and are never
-//          reused, so an unknown session has expired. Sequence numbers have no gaps. The secret in the key keeps other
-//          clients out of the session (native/core/src/store/staged_sessions.rs).
+// Assumes: a session stays in the group that opened it, which the header names. Session ids are revisions and are never
+//          reused, so an unknown session has expired. Sequence numbers have no gaps. The secret in the header keeps
+//          other clients out of the session (native/core/src/store/staged_sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -122,7 +124,8 @@ export class IdempotentWriter implements Requester {
    *   is `<name>-1`.
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
-    // Fetch the map first, because a group also accepts the session if a split has moved `key` to another shard.
+    // Refresh the shard map first. A stale one would go unnoticed, because a shard opens the session even if it no
+    // longer has `key`.
     await this.#refreshShardMap(timeoutMs);
     const session = await this.#tryRegister(key ?? EMPTY, timeoutMs);
     if (session !== undefined) return session;
@@ -132,7 +135,9 @@ export class IdempotentWriter implements Requester {
     throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this session is being split; retry');
   }
 
-  /** Returns the new session's name, or undefined if the group no longer has any user keys. */
+  /**
+   * Returns the new session's name, or undefined if the shard map was stale and the group no longer stores client keys.
+   */
   async #tryRegister(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
     const group = this.#shardMap.shards[shardIndexOf(this.#shardMap, key)]?.group ?? META_GROUP;
     const secret = generateSessionSecret(this.#random);
@@ -151,8 +156,8 @@ export class IdempotentWriter implements Requester {
   }
 
   /**
-   * Executes the write as number `key.sequence` of its session. If it was already executed, returns the original
-   * result.
+   * Executes the write as number `idempotencyKey.sequence` of its session. If it was already executed, returns the
+   * original result.
    *
    * @throws EraftError ERAFT_SESSION_EXPIRED, ERAFT_SEQUENCE_GAP, or any error of an ordinary write.
    * @throws HttpProblem RESULT_FORGOTTEN if the original result is no longer retained; SESSION_FOREIGN if the secret is
@@ -165,14 +170,16 @@ export class IdempotentWriter implements Requester {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === META_GROUP) throw error;
       await this.#refreshShardMap(timeoutMs);
       if (this.#shardMap.shards.some(({ group }) => group === key.group)) throw error;
-      // Groups are never deleted, so the session belongs to the cluster from which this one was restored.
+      // The session's group does not exist. Groups are never deleted, so the session must predate a restore from
+      // backup.
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     }
   }
 
   /**
    * Sends the write to the session's group. If that shard does not have all keys or they are locked, retries it as a
-   * cross-shard transaction that the same group coordinates.
+   * cross-shard transaction that the same group coordinates. An error with a `shard` field means that the transaction
+   * could not lock that shard's keys, and is retried until the deadline.
    */
   async #execute(key: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
@@ -194,6 +201,7 @@ export class IdempotentWriter implements Requester {
     }
   }
 
+  /** Called by the key-value service with the response to a frame that `#send` submitted. */
   reply(frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
     const pending = this.#pending.remove(request);
@@ -281,7 +289,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     case COMMAND_STATUS.retryLater:
       throw new EraftError(
         'ERAFT_OVERLOADED',
-        'other writes in the same log entry exhausted its cost budget; retry with the next Idempotency-Key of the session',
+        'other writes in the same log entry used up its work limit; retry with the next Idempotency-Key of the session',
       );
     default:
   }

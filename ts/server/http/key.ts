@@ -29,7 +29,11 @@ export async function handleKeyRequest(context: RequestContext): Promise<HttpRes
   }
 }
 
-/** Returns the key from the path or query, and the other parameters. @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED */
+/**
+ * Returns the key from the path or query, and the other parameters.
+ *
+ * @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED
+ */
 function parseKeyAndQuery(
   context: RequestContext,
   allowedParameters: readonly string[],
@@ -80,7 +84,7 @@ async function modify(context: RequestContext): Promise<HttpResponse> {
   return write(context, query, { operations: [parseOperation(query, key, context.body)], when: [] });
 }
 
-/** Sets or clears a key's TTL. That is safe to repeat, so it does not use a session. */
+/** Sets or clears a key's TTL. That is safe to repeat, so it needs no Idempotency-Key. */
 async function touch({ request, deps, signal }: RequestContext, query: Query, key: Uint8Array): Promise<HttpResponse> {
   if (request.header('idempotency-key') !== '')
     throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
@@ -111,6 +115,7 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
   };
 }
 
+/** Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision. */
 function parseConditions({ request }: RequestContext, key: Uint8Array): Condition[] {
   const ifMatch = request.header('if-match');
   const ifNoneMatch = request.header('if-none-match');

@@ -11,6 +11,10 @@ export async function listNodes({ request, deps, signal }: RequestContext): Prom
   return jsonResponse(200, await deps.cluster.nodes({ timeoutMs, signal }));
 }
 
+/**
+ * `op=remove` removes node `id`, `replace` replaces it with node `by`, and `lead` transfers leadership to it. `voters`
+ * sets the number of voters to `count`.
+ */
 export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'timeout']);
   const options: CallOptions = { timeoutMs: parseTimeout(query), signal };

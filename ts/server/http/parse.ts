@@ -32,6 +32,7 @@ export function percentDecode(text: string, label: string): Uint8Array {
   return bytes.subarray(0, length);
 }
 
+/** Returns the value of an ASCII hex digit in either case, or -1 if `byte` is not one. */
 function hexDigit(byte: number | undefined): number {
   if (byte === undefined) return -1;
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
@@ -71,8 +72,9 @@ export class Query {
   }
 
   /**
-   * Returns undefined if the parameter is absent. @throws ERAFT_BAD_REQUEST unless it is an integer from `min` to
-   * `max`.
+   * Returns undefined if the parameter is absent.
+   *
+   * @throws ERAFT_BAD_REQUEST unless it is an integer from `min` to `max`.
    */
   integer(name: string, min: number, max: number): number | undefined {
     const text = this.text(name);
@@ -140,7 +142,9 @@ export function parseJsonBytes(value: unknown, label: string): Uint8Array {
 }
 
 /**
- * Returns the revision in the header's single ETag. @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
+ * Returns the revision in the header's single ETag.
+ *
+ * @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
  */
 export function parseEtagRevision(header: string, name: string): number {
   const match = /^"(\d{1,16})"$/.exec(header.trim());

@@ -17,7 +17,8 @@ export function health(deps: HttpDeps | undefined): HttpResponse {
 export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
   const { role } = deps.service.status();
   const { id } = deps.service.leader;
-  const isReady = deps.service.canReachLeader && !['failed', 'unknown', 'blank', 'removed'].includes(role);
+  const isReady =
+    deps.service.canReachLeader && !['failed', 'identityMismatch', 'uninitialized', 'removed'].includes(role);
   return jsonResponse(
     isReady ? 200 : 503,
     { ready: isReady, role, leader: id === 0 ? null : id },
@@ -31,10 +32,11 @@ export async function metrics({ deps }: RequestContext): Promise<HttpResponse> {
 }
 
 export async function status({ request, deps }: RequestContext): Promise<HttpResponse> {
-  new Query(request.query, []);
+  new Query(request.query, []); // rejects any query parameter
   return jsonResponse(200, await deps.status());
 }
 
+/** Returns the recent metric samples that the web console charts, optionally only those newer than `after`. */
 export function trend({ request, deps }: RequestContext): HttpResponse {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
   return jsonResponse(

@@ -1,10 +1,12 @@
-// Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`.
+// Converts errors to HTTP responses: a status, and a JSON body that always contains `code` and `outcome`. The outcome
+// of a failed write is `not-applied` if it certainly had no effect, and `unknown` if it may have been applied. It is
+// null if there is no write to report on.
 import { EraftError, type ErrorCode, type Outcome } from '../../base/errors.js';
 import type { ResponseHeaders } from '../backends/backend.js';
 
 /**
- * Error codes that exist only in the HTTP API. KeyValue reports a missing key or a failed condition as an ordinary
- * result.
+ * Error codes that exist only in the HTTP API. For example, a missing key or a failed condition is an error status
+ * here, but an ordinary result in the KeyValue API.
  */
 export type HttpErrorCode =
   | 'KEY_NOT_FOUND'
@@ -58,7 +60,7 @@ const STATUS_BY_CODE: Readonly<Record<ErrorCode, number>> = {
   ERAFT_SESSION_EXPIRED: 409,
   ERAFT_SEQUENCE_GAP: 409,
   ERAFT_SNAPSHOT_LOST: 409,
-  ERAFT_NOT_HERE: 503,
+  ERAFT_WRONG_SHARD: 503,
   ERAFT_ABORTED: 503,
   ERAFT_CLOSED: 503,
   ERAFT_HISTORY_LOST: 410,
@@ -74,7 +76,7 @@ const STATUS_BY_CODE: Readonly<Record<ErrorCode, number>> = {
   ERAFT_OUT_OF_RANGE: 409,
   ERAFT_VERSION: 400,
   ERAFT_WRONG_CLUSTER: 409,
-  ERAFT_KEY_LENT: 503,
+  ERAFT_KEY_LOCKED: 503,
   ERAFT_UNAUTHENTICATED: 401,
   ERAFT_FORBIDDEN: 403,
   ERAFT_TLS: 403,
@@ -86,8 +88,8 @@ const STATUS_BY_CODE: Readonly<Record<ErrorCode, number>> = {
   ERAFT_DATA_MISSING: 500,
   ERAFT_IO: 500,
   ERAFT_PORT_IN_USE: 500,
-  ERAFT_REPLICA_UNKNOWN: 503,
-  ERAFT_REPLICA_TWICE: 503,
+  ERAFT_IDENTITY_MISMATCH: 503,
+  ERAFT_DUPLICATE_NODE: 503,
   ERAFT_FAILED: 503,
   ERAFT_CANNOT_APPLY: 503,
 };

@@ -24,6 +24,7 @@ export interface HttpDeps {
   readonly kv: KeyValue;
   readonly cluster: Cluster;
   readonly users: Users;
+  /** Executes writes that have no Idempotency-Key. */
   readonly write: Writer;
   readonly idempotent: IdempotentWriter;
   status(): Promise<ClusterStatus>;
@@ -40,6 +41,7 @@ export interface RequestContext {
   readonly body: Uint8Array;
   readonly response: BackendResponse;
   readonly deps: HttpDeps;
+  /** The authenticated client, with its permissions and quotas. */
   readonly caller: Caller;
   readonly responseMemory: ResponseMemory;
   /** Aborted when the client disconnects. */

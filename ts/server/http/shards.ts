@@ -10,12 +10,18 @@ import { badRequest, parseIntegerInRange, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { parseTimeout, type RequestContext } from './request-context.js';
 
+/** Shard layouts are numbered. The `at` parameter selects an earlier layout instead of the current one. */
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
   return configurationResponse(await deps.cluster.shards({ at, timeoutMs: parseTimeout(query), signal }));
 }
 
+/**
+ * `op=split` splits a shard at `key`. `move` pins shard `id` to `nodes`, `lead` makes `node` its preferred leader, and
+ * `release` returns it to automatic placement. `replicas` sets the number of replicas per shard, and `limits` sets the
+ * size and load at which shards split automatically.
+ */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
     'op',

@@ -17,7 +17,7 @@ const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request, deps }: RequestContext): Promise<HttpResponse> {
-  new Query(request.query, []);
+  new Query(request.query, []); // rejects any query parameter
   const { id, index, term, bytes } = await deps.service.snapshots.compact();
   const info: SnapshotInfo = { id, index, term, bytes };
   return jsonResponse(200, info);
@@ -33,7 +33,8 @@ export async function streamSnapshot(context: RequestContext): Promise<HttpRespo
   const { request, response, deps, signal } = context;
   const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
   const { service } = deps;
-  await deps.kv.get(PROBE_KEY, { timeoutMs, signal }); // fails before the headers are sent
+  // without a leader, this fails while an error status can still be sent
+  await deps.kv.get(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
   let deadline = now() + timeoutMs; // limits each wait for an unavailable shard
   for await (const bytes of service.backup(() => !signal.aborted && now() < deadline)) {

@@ -16,7 +16,7 @@ export async function transact(context: RequestContext): Promise<HttpResponse> {
     );
   const writer = selectWriter(context);
   const write = parseTransaction(context.body);
-  // Checks only the first key's shard.
+  // The first operation's shard stands in for the whole transaction in this check.
   for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
   const result = await writer(write, { timeoutMs: parseTimeout(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);

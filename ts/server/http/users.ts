@@ -15,7 +15,7 @@ const PARAMETERS_BY_OP = new Map([
 ]);
 
 export function whoami({ request, caller }: RequestContext): HttpResponse {
-  new Query(request.query, []);
+  new Query(request.query, []); // rejects any query parameter
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
@@ -25,8 +25,8 @@ export async function listUsers({ request, deps, signal }: RequestContext): Prom
 }
 
 /**
- * Sends the change over a transport that carries the caller's identity, so that the service can authorize it again when
- * it is made.
+ * Uses a temporary client that carries the caller's identity, so that the key-value service can check the caller's
+ * permissions again at the moment when it makes the change.
  */
 export async function changeUsers(context: RequestContext): Promise<HttpResponse> {
   const { deps, caller } = context;

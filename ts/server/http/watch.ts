@@ -17,7 +17,9 @@ const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };
 /** The interval of keep-alive comments, without which proxies would close an idle response. */
 const KEEPALIVE_INTERVAL_MS = 5_000;
+/** A cursor may list this many more shards than this node's shard map, which can lag behind recent splits. */
 const UNKNOWN_SHARDS_MAX = 64;
+/** Makes an EventSource wait 500 ms before it reconnects. */
 const RETRY_FIELD = 'retry: 500\n';
 
 export async function watch(context: RequestContext): Promise<HttpResponse | undefined> {

@@ -7,6 +7,7 @@ import { HttpProblem } from './problem.js';
 /** A single operation or a transaction. */
 export interface HttpWrite {
   readonly operations: readonly Operation[];
+  /** The conditions that must all hold for the operations to be applied. */
   readonly when: readonly Condition[];
 }
 

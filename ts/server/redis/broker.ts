@@ -1,5 +1,6 @@
-// The pub/sub subscriptions of this node. A published message is an entry in a shard's change log, which every node
-// with subscribers follows. Subscribers therefore receive each message once and in order, even across leader changes.
+// The pub/sub subscriptions of this node. PUBLISH goes through the Raft log, and the message then appears in a shard's
+// change log, the list of recent changes from which watches are served. Every node with subscribers follows the change
+// logs. Subscribers therefore receive each message once and in order, even across leader changes.
 import { equalBytes } from '../../base/bytes.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
@@ -19,6 +20,7 @@ export type SubscriptionKind = 'channel' | 'pattern';
 
 /** Limited, because every message is matched against all patterns. */
 const PATTERNS_MAX = 4_096;
+/** The estimated memory overhead of one subscription. */
 const SUBSCRIPTION_BYTES = 512;
 /**
  * Matches the channels that clients subscribe to on a Redis Sentinel. They are served locally, without a change log or
@@ -28,8 +30,9 @@ export const SENTINEL_CHANNELS =
   /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
 /**
- * Maps each subscriber to the first shard's revision at the time of subscribing. Messages up to that revision are not
- * delivered to it, even if this node receives them later.
+ * Maps each subscriber to the revision that the first shard had when it subscribed. Messages go through the first
+ * shard, so those up to that revision were published earlier. They are not delivered, even if this node receives them
+ * later.
  */
 type Subscribers = Map<Session, number>;
 
@@ -96,7 +99,8 @@ export class Broker {
   }
 
   /**
-   * Subscribes the session to `names`, once `previousCommands` has resolved.
+   * Subscribes the session to `names`, once `previousCommands` has resolved. It sends an empty request through the log
+   * to learn the current revision (see `Subscribers`).
    *
    * @returns The session's subscription count after each name.
    */
@@ -188,6 +192,7 @@ export class Broker {
     return mayMatchKeyspaceEvents(kind, name) ? [this.#messageFeed, this.#keyChangeFeed] : [this.#messageFeed];
   }
 
+  /** Handles a published message, whose value is encoded as `| channel length u32 | channel | message |`. */
   async #onMessage(change: RawChange): Promise<void> {
     const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
     const end = 4 + value.readUInt32LE();
@@ -203,8 +208,8 @@ export class Broker {
   }
 
   /**
-   * Returns the change's revision, or undefined if it may be from a shard other than the first, and so is not
-   * comparable.
+   * Returns the change's revision if it is known to come from the first shard, and undefined otherwise. Each shard has
+   * its own revisions, and `Subscribers` holds those of the first.
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
     return this.#store.deps.shardMap.onlyShard !== undefined || equalBytes(key, SMALLEST_KEY) ? revision : undefined;

@@ -20,8 +20,9 @@ export interface ChangeFeedConsumer {
 }
 
 /**
- * Follows selected kinds of changes in all shards. Keeping a change log makes writes more expensive, so the feed is
- * reference-counted and runs only while it is retained.
+ * Follows selected kinds of changes in all shards, for pub/sub and keyspace notifications. A shard keeps a log of its
+ * recent changes only while it is being watched, because that makes writes more expensive. The feed is therefore
+ * reference-counted, and runs only while it is retained.
  */
 export class ChangeFeed {
   readonly #deps: WatchDeps;

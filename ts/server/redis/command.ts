@@ -5,9 +5,10 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 /**
- * Commands of one connection run concurrently only if they have the same ordering class, and that class is not `alone`.
+ * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An
+ * `exclusive` command never runs concurrently with another.
  */
-export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'alone';
+export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive';
 
 /** A command in the form that the state machine executes. */
 export interface ReplicatedCommand {
@@ -25,15 +26,19 @@ export interface Command {
   /** Undefined if the command does not use the store and replies immediately. */
   readonly ordering?: OrderingClass;
   /**
-   * True if the command is retried when it uses an undeclared key. Later commands must wait, or they would overtake the
-   * retry.
+   * True if the command can run a script. A script is retried if it uses a key in another shard that it did not declare
+   * in KEYS. Later commands must then wait, or they would overtake the retry.
    */
   readonly mayRetry?: boolean;
   readonly permissions?: (args: Args) => readonly Permission[];
   /** True if the command is written to the audit log. */
   readonly isAudited?: true;
-  /** Builds the command for the state machine. If `run` is also defined, this form is used only inside MULTI. */
+  /**
+   * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, this form is
+   * used only inside MULTI and for watched keys.
+   */
   readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
+  /** Executes the command from this node, either directly or with calls to the store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
   /** The behaviour between MULTI and EXEC. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';

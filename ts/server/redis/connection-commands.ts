@@ -185,10 +185,10 @@ function time(): Reply {
 }
 
 export const CONNECTION_COMMANDS: Commands = {
-  hello: { arity: -1, ordering: 'alone', inMulti: 'refused', run: hello },
+  hello: { arity: -1, ordering: 'exclusive', inMulti: 'refused', run: hello },
   auth: { ...okCommand(-2, (session, args) => authenticate(session, args.slice(1))), inMulti: 'refused' },
   quit: { ...okCommand(-1, ({ connection }) => connection.end()), inMulti: 'runs' },
-  reset: { arity: 1, ordering: 'alone', inMulti: 'runs', run: reset },
+  reset: { arity: 1, ordering: 'exclusive', inMulti: 'runs', run: reset },
   ping: { arity: -1, run: ping },
   echo: { arity: 2, run: (_, args) => bulk(toByteString(args[1])) },
   select: okCommand(2, (_, args) => parseInteger(args[1]) === 0 || throwRedisError('ERR DB index is out of range')),

@@ -1,11 +1,12 @@
-// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive.
+// One Redis client's connection. Requests are parsed, started and answered in the order in which they arrive. Each
+// command has an ordering class, such as `read` or `write` (see command.ts), which determines what it may overlap with.
 //
 // SAFETY: pipelined commands take effect in order.
 // Claim:   a command sees the effects of all earlier commands on its connection and of no later ones, even if the
 //          client does not wait for replies.
 // Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
-//          shard in order. Reads change nothing, and concurrent reads start in the same turn, so they see the same
-//          state.
+//          shard in order. Reads change nothing, and concurrent reads start in the same event-loop turn, so they see
+//          the same state.
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
@@ -17,11 +18,9 @@ import { errorReply, type Reply } from './replies.js';
 import { estimateMemoryBytes, RequestReader } from './request-reader.js';
 import { type RedisContext, Session, type SessionConnection } from './session.js';
 
-/**
- * The count limits queued commands and unsent replies separately. The byte limit covers queued and running commands
- * together.
- */
+/** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
+/** The limit on the memory of queued and running commands together. */
 const PIPELINE_BYTES_MAX = 4 * MiB;
 /** Limited, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
@@ -54,11 +53,13 @@ export class RedisConnection implements SessionConnection {
   readonly #queued: ParsedCommand[] = [];
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
   readonly #replySlots: { reply: Reply | undefined }[] = [];
+  /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
   #inFlight = 0;
   #queuedWrites = 0;
   #requestBytes = 0;
   #unreadBytes = 0;
+  /** The memory of `#reader` that is already included in `memoryBytes`. */
   #readerBytes = 0;
   /**
    * Set once no more requests are read. It is sent after the last reply, and is an empty string unless the client
@@ -205,7 +206,10 @@ export class RedisConnection implements SessionConnection {
 
   #canStart(ordering: OrderingClass | undefined): boolean {
     if (this.#activeOrdering === undefined) return true;
-    if (this.#activeOrdering === 'alone' || (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX))
+    if (
+      this.#activeOrdering === 'exclusive' ||
+      (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX)
+    )
       return false;
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }

@@ -60,7 +60,8 @@ export function lookUpCommand(args: Args): ParsedCommand {
 }
 
 /**
- * Returns the ordering class in which a command runs, or undefined if it does not use the store now.
+ * Returns the ordering class in which a command runs (see `OrderingClass`). Returns undefined if the command does not
+ * use the store, or is only being queued by MULTI.
  *
  * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
  *   read it would stall the pipeline for two round trips.
@@ -71,15 +72,21 @@ export function orderingFor(
   isBetweenWrites: boolean,
 ): OrderingClass | undefined {
   if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
-  if (transaction.isWatching || transaction.hasLocalCommands) return 'alone';
-  if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'alone';
+  if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
+  if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
   if (command === GET_COMMAND && isBetweenWrites) return 'write';
-  // A message must follow the writes that it may announce. With a single shard, the log already guarantees that order.
+  // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
+  // guarantees that order, so it can run concurrently with them.
   if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
   return command.ordering;
 }
 
-/** Validates and executes a command, and audits it if required. @throws RedisError, EraftError */
+/**
+ * Validates and executes a command, and audits it if required. The audited outcome is the reply's error code, `QUEUED`
+ * or `ok`.
+ *
+ * @throws RedisError, EraftError
+ */
 export function dispatch(session: Session, call: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
   const { name, args } = call;
@@ -88,7 +95,7 @@ export function dispatch(session: Session, call: ParsedCommand, ordering: Orderi
     command = validateCall(session, call);
   } catch (error) {
     transaction.markFailed();
-    // A pipelined EXEC may follow, and must not run unguarded.
+    // The client may have pipelined an EXEC, which must not run without the protection of this failed WATCH.
     if (name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
     throw error;
   }

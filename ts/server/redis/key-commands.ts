@@ -1,5 +1,6 @@
-// Commands on individual keys. native/core/src/redis implements their semantics. This file defines which arguments are
-// keys, and the fast paths that bypass that interpreter.
+// Commands on individual keys. Most go through the Raft log to the command interpreter in native/core/src/redis, so
+// this file only defines which of their arguments are keys. Simple reads and a plain SET bypass the interpreter and use
+// the KeyValue API.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
@@ -40,7 +41,10 @@ function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' 
   };
 }
 
-/** A read that is executed through the Raft log, because only the state machine has the log time. */
+/**
+ * A read that goes through the Raft log to the interpreter. TTLs, for example, are measured by a clock that is stored
+ * in the log, which only the state machine can read.
+ */
 const replicatedReadCommand = (arity: number): Command => writeCommand(arity, firstArg, 'read');
 
 function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {

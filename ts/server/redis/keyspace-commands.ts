@@ -112,10 +112,14 @@ async function flush({ context }: Session, args: Args): Promise<Reply> {
   return OK;
 }
 
+/**
+ * Returns the common fields of a command that reads all keys matching a pattern. The pattern's literal prefix
+ * determines the required permission, and the shard in which the command runs inside MULTI.
+ */
 function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
   const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));
   return {
-    ordering: 'alone',
+    ordering: 'exclusive',
     permissions: (args) => [{ right: 'read', keys: parseRange({ prefix: prefix(args) }) }],
     replicated: (_, args) => ({ args, keys: [prefix(args)] }),
   };

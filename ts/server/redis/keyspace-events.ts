@@ -3,13 +3,19 @@ import type { RawChange } from '../../client/watch/change-log.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { throwRedisError, toByteString } from './replies.js';
 
-/** Each event name is prefixed with the letter of its class in `notify-keyspace-events`. */
+/**
+ * The events for a change that has no specific cause. Each name is prefixed with the letter of its class in
+ * `notify-keyspace-events`: `$` for string commands, `g` for generic commands, and `x` for expiry.
+ */
 const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
   [CHANGE.put]: ['$set'],
   [CHANGE.delete]: ['gdel'],
   [CHANGE.touch]: ['gexpire'],
 };
-/** The numbers are the values of `Event` in native/core/src/redis/mod.rs. */
+/**
+ * The events for a change that was caused by expiry or by a specific Redis command. The numbers are the values of
+ * `Event` in native/core/src/redis/mod.rs.
+ */
 const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
   1: ['xexpired'],
   2: ['$set', 'gexpire'],
@@ -22,6 +28,7 @@ const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
   9: ['gcopy_to'],
   10: ['gpersist'],
 };
+/** The classes for which the flag `A` is shorthand in `notify-keyspace-events`. */
 const EVENT_CLASSES = 'g$lshzxetd';
 const VALID_FLAGS = [...`${EVENT_CLASSES}nKEm`];
 

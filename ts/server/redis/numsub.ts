@@ -10,8 +10,8 @@ import type { RedisService } from './service.js';
 import type { RedisStore } from './store.js';
 
 /**
- * The internal channel. A query is `ask ID CHANNEL…`, with the channels in hex, and a response is `tell ID NODE
- * COUNT…`.
+ * The internal channel. A query is `ask <query id> <channel in hex>…`. A response is `tell <query id> <node id>
+ * <count>…`.
  */
 export const NUMSUB_CHANNEL = '\0eraft:numsub';
 /** A node that does not respond within this time is left out of the count. */
@@ -53,7 +53,7 @@ export class ClusterNumsub {
     this.#feed.retain();
     try {
       await this.#feed.started();
-      await this.#publish(['ask', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
+      await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
       const timer = this.#store.deps.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
@@ -67,10 +67,11 @@ export class ClusterNumsub {
   onMessage(message: string): void {
     // untrusted: clients can publish to this channel
     const [kind, id = '', ...fields] = message.split(' ', 3 + CHANNELS_MAX);
-    if (kind === 'tell') this.#pendingQueries.get(id)?.(fields.map(Number));
-    if (kind !== 'ask' || this.#pendingQueries.has(id)) return;
+    if (kind === 'response') this.#pendingQueries.get(id)?.(fields.map(Number));
+    if (kind !== 'query' || this.#pendingQueries.has(id)) return;
     const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
-    this.#publish(['tell', id, this.#service.nodeId, ...counts]).catch(() => undefined); // the querying node times out
+    // if this fails, the querying node times out
+    this.#publish(['response', id, this.#service.nodeId, ...counts]).catch(() => undefined);
   }
 
   async #publish(fields: readonly (string | number)[]): Promise<void> {

@@ -94,7 +94,7 @@ export const PUBSUB_COMMANDS: Commands = {
   },
   'pubsub|channels': {
     arity: -2,
-    ordering: 'alone',
+    ordering: 'exclusive',
     permissions: requireReadAll,
     async run({ context }, args) {
       const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';

@@ -29,11 +29,12 @@ export class RequestReader {
    */
   #buffer: Buffer = EMPTY;
   #spareCapacity = 0;
-  /**
-   * The offsets at which the current request starts, and up to which it is validated. The latter may lie beyond the
-   * received bytes.
-   */
+  /** The offset in `#buffer` at which the current request starts. */
   #requestStart = 0;
+  /**
+   * The offset up to which the current request is validated. It lies beyond the received bytes while an argument is
+   * still arriving.
+   */
   #checkedUpTo = 0;
   /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
   #argsRemaining: number | undefined;
@@ -149,6 +150,7 @@ export class RequestReader {
   }
 }
 
+/** Matches one argument of an inline command: double-quoted, single-quoted or unquoted. */
 const INLINE_ARG = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
 
@@ -164,7 +166,7 @@ function throwProtocolError(reason: string): never {
   return throwRedisError(`ERR Protocol error: ${reason}`);
 }
 
-/** Estimates the memory that the arguments occupy. */
+/** Estimates the memory that the arguments occupy, with 128 bytes of overhead for each Buffer object. */
 export function estimateMemoryBytes(args: Args): number {
   let bytes = 0;
   for (const arg of args) bytes += 128 + arg.length;

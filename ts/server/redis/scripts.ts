@@ -20,6 +20,7 @@ function lookUpScript({ context }: Session, sha1: Buffer): Buffer {
   return context.scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
 }
 
+/** Returns the keys of `EVAL script numkeys key… arg…`. */
 function declaredKeys(args: Args): Args {
   return args.slice(3, 3 + Math.max(0, parseInteger(args[2])));
 }

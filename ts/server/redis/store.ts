@@ -1,5 +1,9 @@
-// The Redis server's access to the store: the `KeyValue` API, plus requests that the state machine interprets
-// (native/core/src/store/redis.rs).
+// The Redis server's access to the store: the `KeyValue` API, plus Redis commands that go through the Raft log and are
+// interpreted by the state machine (native/core/src/store/redis.rs).
+//
+// A request declares its keys in advance, because they determine which shards take part. A script may also use
+// undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
+// with it.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
@@ -189,8 +193,8 @@ function encodeRequest(
 }
 
 /**
- * Returns the distinct keys in descending order. If they do not fit into a batch, returns only the greatest and the
- * least, since a shard that has both has all keys between them.
+ * Returns the distinct keys in descending order. If they do not fit into a write batch, returns only the greatest and
+ * the least. That suffices if one shard has both, because it then has all keys between them.
  */
 function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
   const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
@@ -200,6 +204,7 @@ function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number):
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 
+/** Concatenates the items, each preceded by its length as a u32. */
 function encodeList(items: Args): Buffer {
   const list = Buffer.allocUnsafe(items.reduce((bytes, item) => bytes + 4 + item.length, 0));
   let offset = 0;

@@ -1,9 +1,11 @@
-// MULTI, EXEC and WATCH. The Redis server queues the commands, and the state machine executes them atomically.
+// MULTI, EXEC and WATCH. The Redis server queues the commands, and the state machine executes them atomically. WATCH
+// obtains a version stamp for each key, which identifies the key's revision or its absence.
 //
 // SAFETY: EXEC runs only if everything that the connection has read from its watched keys is still current.
 // Claim:   each watched key is unchanged between WATCH, every later command that names it, and EXEC.
-// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so
-//          only the state "absent" can recur, and a command that sees the key in between invalidates the transaction.
+// Why:     all of these commands go through the log and compare the key's version stamp. Revisions never repeat, so a
+//          change can go unnoticed only if an absent key is created and deleted again. If the connection reads the key
+//          while it exists, that command sees a different stamp and invalidates the transaction.
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
 // Tested:  test/redis/commands.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
@@ -18,11 +20,13 @@ import { isValidKey } from './store.js';
 const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
 
-type QueuedCommand = readonly [command: Command, words: Args];
+type QueuedCommand = readonly [command: Command, args: Args];
 
 export class Transaction {
   readonly #session: Session;
+  /** Maps each watched key to its version stamp. */
   readonly #watched = new Map<string, string>();
+  /** The commands queued since MULTI, or undefined outside a transaction. */
   #queue: QueuedCommand[] | undefined;
   #queuedBytes = 0;
   #memoryBytes = 0;
@@ -102,7 +106,7 @@ export class Transaction {
       for (const [i, reply] of result.replies().entries())
         this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
     } catch (error) {
-      this.invalidateWatch(); // a pipelined EXEC may follow, and must not run unguarded
+      this.invalidateWatch(); // a pipelined EXEC must not run without the protection of this WATCH
       throw error;
     }
     this.#trackMemory(estimateMemoryBytes(keys));
@@ -125,7 +129,8 @@ export class Transaction {
     this.discard();
     if (hasFailed) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
     if (isWatchInvalid) return abortedReply;
-    // Skip the log, because no quota was charged for this request.
+    // An empty transaction must not reach the log: EXEC is exempt from quotas, so a client could flood the log for
+    // free.
     if (queue.length === 0 && watched.length === 0) return array([]);
     const steps = queue.map((queued) => this.#prepareStep(queued));
     const replicated = steps.filter((step) => typeof step !== 'function');
@@ -156,6 +161,7 @@ export class Transaction {
     return array(replies);
   }
 
+  /** Returns the command for the state machine, or a function that runs the command on this node afterwards. */
   #prepareStep([{ replicated, run }, args]: QueuedCommand): ReplicatedCommand | (() => ReplyOrPromise) {
     try {
       return replicated?.(this.#session, args) ?? (() => run?.(this.#session, args) ?? OK);
@@ -171,8 +177,9 @@ export class Transaction {
 }
 
 /**
- * Redis has no such limit, so clients do not expect one write to fail while the rest of the transaction is applied. An
- * oversized value therefore aborts the whole transaction. Script arguments may be larger.
+ * Returns true if a write has a value above eraft's size limit, which aborts the whole transaction. Redis has no such
+ * limit, so its clients would not expect one write to fail while the others are applied. Scripts (`mayRetry`) are
+ * exempt, because their arguments are not necessarily stored.
  */
 function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
   return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
@@ -190,7 +197,7 @@ export const TRANSACTION_COMMANDS: Commands = {
   watch: {
     arity: -2,
     inMulti: 'runs',
-    ordering: 'alone',
+    ordering: 'exclusive',
     permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
     run: ({ transaction }, args) => transaction.watch(args.slice(1)),
   },

@@ -49,7 +49,7 @@ export class ConnectionHub implements ConnectionDeps {
     closedSlow: 0,
     rejected: new Map(),
   };
-  /** Account for unread responses and for unanswered requests. Both limits are shared with the HTTP API. */
+  /** The memory limit for unread responses. It and `requestMemory` are shared with the HTTP API. */
   readonly responseMemory: ResponseMemory;
   readonly requestMemory: RequestMemory;
   readonly #logger: Logger;

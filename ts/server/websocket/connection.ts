@@ -1,7 +1,8 @@
-// One client's WebSocket connection: the handshake and admission control. response-writer.ts writes the responses.
+// One client's WebSocket connection: the handshake, and the limits and permissions that each request must pass.
+// response-writer.ts writes the responses. A "turn" is one iteration of the event loop.
 //
-// States: `new` until the hello frame arrives, `greeting` until the service has responded to it, then `open`, `closing`
-// once the close frame is sent, and `closed`.
+// States: `new` until the hello frame arrives, `handshaking` until the service has responded to it, then `open`,
+// `closing` once the close frame is sent, and `closed`.
 //
 // Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
 
@@ -45,7 +46,7 @@ export interface ConnectionDeps extends ResponseWriterDeps {
   /** Calls the connection's `onTurnEnd` at the end of this event-loop turn, after other connections were served. */
   scheduleTurnEnd(connection: ClientConnection): void;
   countRejection(code: ErrorCode): void;
-  /** The connection's last call. `frames` and `bytes` count the requests that were still in flight. */
+  /** Called once, when the connection has closed. `frames` and `bytes` count the requests that were still in flight. */
   onConnectionClosed(connection: ClientConnection, frames: number, bytes: number, code: number): void;
 }
 
@@ -53,7 +54,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #hub: ConnectionDeps;
   readonly #socket: BackendSocket;
   readonly #writer: ResponseWriter;
-  #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
+  #state: 'new' | 'handshaking' | 'open' | 'closing' | 'closed' = 'new';
   /**
    * The authenticated client. It counts against its user's limits even before the handshake. If authentication failed,
    * it is undefined and `#authError` is the response to the hello frame.
@@ -61,7 +62,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
   readonly #audit = new FrameAuditor();
-  /** Maps the number of each request in flight to the size of its frame. */
+  /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
   /** The requests in flight that are watches. */
@@ -151,10 +152,11 @@ export class ClientConnection implements ConnectionEvents, Requester {
   reply(frame: Uint8Array): void {
     if (!this.alive) return;
     const kind = frame[0];
-    if (this.#state === 'greeting') {
+    if (this.#state === 'handshaking') {
       this.#handleHelloResponse(frame, kind === FRAME.welcome);
       return;
     }
+    // After the credentials were revoked, only responses to administrative requests are still sent.
     if (!this.#audit.onResponse(frame) && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
     if (kind === FRAME.leader) this.#leaderSent = true;
@@ -228,7 +230,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#closeWithError(this.#authError, CLOSE_CODE.policy);
       return;
     }
-    this.#state = 'greeting';
+    this.#state = 'handshaking';
     this.#hub.handle(bytes, this);
     this.#sendLeader();
   }

@@ -319,11 +319,12 @@ pub(crate) fn sample_scan() -> Vec<u8> {
 
 pub(crate) fn sample_changes() -> Vec<u8> {
     build_table(|builder| {
-        let [first, unsent, end] = [b"a", b"m", b"z"].map(|key| Some(builder.create_vector(key)));
+        let [first, next_unsent_key, end] =
+            [b"a", b"m", b"z"].map(|key| Some(builder.create_vector(key)));
         let fields = fbs::ChangeRequestArgs {
             first,
             end,
-            unsent,
+            next_unsent_key,
             kinds: 0xff,
             page_bytes: 1_000,
             ..Default::default()

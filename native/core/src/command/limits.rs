@@ -16,8 +16,8 @@ pub const DELETE_RANGE_KEYS_MAX: usize = 100_000;
 pub const READ_KEYS_MAX: usize = 16_384;
 pub const SCAN_PAGE_ENTRIES_MAX: usize = 16_384;
 pub const SCAN_PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-pub const HISTORY_BYTES_MAX: usize = 128 * 1024 * 1024;
-pub const HISTORY_MS: usize = 10 * 60_000;
+pub const CHANGE_LOG_BYTES_MAX: usize = 128 * 1024 * 1024;
+pub const CHANGE_LOG_RETENTION_MS: usize = 10 * 60_000;
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 

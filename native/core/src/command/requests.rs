@@ -86,7 +86,7 @@ pub struct ParsedChangeRequest<'a> {
 pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError> {
     let table =
         verify_root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
-    let keys = [table.first(), table.end(), table.unsent()];
+    let keys = [table.first(), table.end(), table.next_unsent_key()];
     let [first, end, next_unsent_key] =
         keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
     let bytes = first.len().max(end.len()).max(next_unsent_key.len());

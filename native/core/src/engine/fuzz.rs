@@ -11,7 +11,7 @@ use crate::snapshot::{parse_snapshot_name, snapshot_name};
 
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, identity),
-    Decoder::new("openings", sample_incarnations, incarnations),
+    Decoder::new("incarnations", sample_incarnations, incarnations),
     Decoder::new(
         "id",
         || text_samples(&["0123456789abcdef0123456789ABCDEF"]),

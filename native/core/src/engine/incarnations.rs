@@ -19,7 +19,7 @@ use super::error::EngineError;
 use super::lock::io_error;
 use crate::sys::{self, FileSystem};
 
-pub const INCARNATIONS_FILE: &str = "openings";
+pub const INCARNATIONS_FILE: &str = "incarnations";
 const MAGIC: [u8; 8] = *b"eraft op";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;

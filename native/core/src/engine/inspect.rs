@@ -102,7 +102,7 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
             object
         }
     };
-    object.string_field("missing", &defect_text);
+    object.string_field("missingRanges", &defect_text);
     Ok(object)
 }
 
@@ -125,7 +125,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     object
         .raw_field("version", crate::snapshot::VERSION)
         .string_field("id", &Hex(&header.id).to_string())
-        .string_field("founders", &Hex(&header.bootstrap_id).to_string())
+        .string_field("bootstrapId", &Hex(&header.bootstrap_id).to_string())
         .string_field("cluster", &cluster_text(header.cluster))
         .raw_field("group", header.group)
         .raw_field("index", header.index)
@@ -194,10 +194,10 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
     let mut object = JsonObject::with_kind("data");
     if let Some(identity) = Identity::read(fs, dir)? {
         object
-            .string_field("founders", &identity.bootstrap_id_hex())
-            .raw_field("replica", identity.node_id)
+            .string_field("bootstrapId", &identity.bootstrap_id_hex())
+            .raw_field("nodeId", identity.node_id)
             .string_field("uid", &identity.uid_hex())
-            .raw_field("blank", identity.uninitialized);
+            .raw_field("uninitialized", identity.uninitialized);
         if identity.origin_id != [0; 16] {
             object.string_field("backup", &Hex(&identity.origin_id).to_string());
         }

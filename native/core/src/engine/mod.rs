@@ -244,7 +244,7 @@ fn validate_options(options: &Options) -> Result<(), EngineError> {
     )?;
     require(
         options.responses_bytes_max > 0,
-        "answersBytesMax must be positive",
+        "responsesBytesMax must be positive",
     )?;
     require(
         options.flush_log_bytes > 0,
@@ -260,11 +260,11 @@ fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
     }
     let mut mains: Vec<(String, ThreadMain)> = vec![
         ("eraft-apply".to_owned(), apply::run),
-        ("eraft-upkeep".to_owned(), maintenance::run),
+        ("eraft-maint".to_owned(), maintenance::run),
         ("eraft-snapshot".to_owned(), snapshots::run),
     ];
     if core.options.memory_disk.is_none() {
-        mains.push(("eraft-removed".to_owned(), file_reclaim::run));
+        mains.push(("eraft-reclaim".to_owned(), file_reclaim::run));
     }
     mains.extend(
         (0..core.options.read_threads)

@@ -128,7 +128,7 @@ fn surviving_shards(
     groups.retain(|group| surviving_shards.iter().all(|shard| shard.group != *group));
     surviving_shards.extend(groups.into_iter().map(|group| SurvivingShard {
         group,
-        scope: core.store.place(group).unwrap_or_default().0,
+        scope: core.store.key_range_and_size(group).unwrap_or_default().0,
         received_snapshot: None,
     }));
     surviving_shards.sort_by(|a, b| (&a.scope.start, a.group).cmp(&(&b.scope.start, b.group)));

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::{Target, edit};
-use crate::sys::Random;
+use super::{Target, mutate};
+use crate::sys::Prng;
 
 /// The time limit for one input. It counts CPU time, so a stopped or starved process is not
 /// reported as hanging.
@@ -16,57 +16,57 @@ static EXECUTIONS: AtomicU64 = AtomicU64::new(0);
 static ACCEPTED: AtomicU64 = AtomicU64::new(0);
 
 /// Writes the corpus to the first directory in libFuzzer's arguments, and starts the hang detector.
-pub fn begin(target: Target) {
+pub fn init(target: Target) {
     let names: Vec<_> = target.iter().map(|decoder| decoder.name).collect();
     eprintln!("decoders: {}", names.join(" "));
-    if let Some(folder) = std::env::args_os()
+    if let Some(dir) = std::env::args_os()
         .map(PathBuf::from)
         .find(|path| path.is_dir())
     {
-        for (choice, decoder) in (0..).zip(target) {
+        for (decoder_index, decoder) in (0..).zip(target) {
             for (number, input) in decoder.corpus().iter().enumerate() {
-                let path = folder.join(format!("{}-{number}", decoder.name));
-                std::fs::write(path, [&[choice], &input[..]].concat())
+                let path = dir.join(format!("{}-{number}", decoder.name));
+                std::fs::write(path, [&[decoder_index], &input[..]].concat())
                     .expect("cannot write to the corpus directory");
             }
         }
     }
-    std::thread::spawn(watch);
+    std::thread::spawn(watch_for_hangs);
     // SAFETY: `report` reads statics that are never dropped.
     unsafe { libc::atexit(report) };
 }
 
 /// Runs one input. Returns true if the decoder accepts it.
 pub fn run(target: Target, input: &[u8]) -> bool {
-    let (&choice, input) = input.split_first().unwrap_or((&0, &[]));
+    let (&decoder_index, input) = input.split_first().unwrap_or((&0, &[]));
     EXECUTIONS.fetch_add(1, Relaxed);
-    let is_accepted = target[usize::from(choice) % target.len()].run(input);
+    let is_accepted = target[usize::from(decoder_index) % target.len()].run(input);
     ACCEPTED.fetch_add(is_accepted.into(), Relaxed);
     is_accepted
 }
 
 /// Mutates an input without changing its length or its decoder byte.
-pub fn edit_in_place(input: &mut [u8], seed: u32) {
+pub fn mutate_in_place(input: &mut [u8], seed: u32) {
     let Some((_, input)) = input.split_first_mut() else {
         return;
     };
-    let (mut random, mut edited) = (Random::new(seed.into()), input.to_vec());
-    edit(&mut edited, input, &mut |bound| {
-        random.below(bound as u64) as usize
+    let (mut prng, mut mutated) = (Prng::new(seed.into()), input.to_vec());
+    mutate(&mut mutated, input, &mut |bound| {
+        prng.below(bound as u64) as usize
     });
-    edited.resize(input.len(), 0);
-    input.copy_from_slice(&edited);
+    mutated.resize(input.len(), 0);
+    input.copy_from_slice(&mutated);
 }
 
-fn watch() {
-    let (mut seen, mut since) = (0, 0);
+fn watch_for_hangs() {
+    let (mut last_executions, mut last_progress_seconds) = (0, 0);
     loop {
         std::thread::sleep(Duration::from_secs(1));
-        if EXECUTIONS.load(Relaxed) != seen {
-            (seen, since) = (EXECUTIONS.load(Relaxed), seconds());
+        if EXECUTIONS.load(Relaxed) != last_executions {
+            (last_executions, last_progress_seconds) = (EXECUTIONS.load(Relaxed), cpu_seconds());
         }
         assert!(
-            seconds() - since < HANG_SECONDS,
+            cpu_seconds() - last_progress_seconds < HANG_SECONDS,
             "an input exceeded the CPU time limit"
         );
     }
@@ -76,11 +76,11 @@ extern "C" fn report() {
     eprintln!(
         "accepted: {}\nseconds: {}",
         ACCEPTED.load(Relaxed),
-        seconds()
+        cpu_seconds()
     );
 }
 
-fn seconds() -> i64 {
+fn cpu_seconds() -> i64 {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

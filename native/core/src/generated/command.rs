@@ -2251,11 +2251,11 @@ impl<'a> ChangeRequest<'a> {
   pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
   pub const VT_FIRST: ::flatbuffers::VOffsetT = 6;
   pub const VT_END: ::flatbuffers::VOffsetT = 8;
-  pub const VT_UNSENT: ::flatbuffers::VOffsetT = 10;
+  pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 10;
   pub const VT_KINDS: ::flatbuffers::VOffsetT = 12;
   pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 14;
   pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 16;
-  pub const VT_WAITS: ::flatbuffers::VOffsetT = 18;
+  pub const VT_LONG_POLL: ::flatbuffers::VOffsetT = 18;
   pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 20;
 
   #[inline]
@@ -2271,10 +2271,10 @@ impl<'a> ChangeRequest<'a> {
     builder.add_position(args.position);
     if let Some(x) = args.cluster { builder.add_cluster(x); }
     builder.add_page_bytes(args.page_bytes);
-    if let Some(x) = args.unsent { builder.add_unsent(x); }
+    if let Some(x) = args.next_unsent_key { builder.add_next_unsent_key(x); }
     if let Some(x) = args.end { builder.add_end(x); }
     if let Some(x) = args.first { builder.add_first(x); }
-    builder.add_waits(args.waits);
+    builder.add_long_poll(args.long_poll);
     builder.add_keys_only(args.keys_only);
     builder.add_kinds(args.kinds);
     builder.finish()
@@ -2303,11 +2303,11 @@ impl<'a> ChangeRequest<'a> {
     unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_END, None)}
   }
   #[inline]
-  pub fn unsent(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+  pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_UNSENT, None)}
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_NEXT_UNSENT_KEY, None)}
   }
   #[inline]
   pub fn kinds(&self) -> u8 {
@@ -2331,11 +2331,11 @@ impl<'a> ChangeRequest<'a> {
     unsafe { self._tab.get::<bool>(ChangeRequest::VT_KEYS_ONLY, Some(false)).unwrap()}
   }
   #[inline]
-  pub fn waits(&self) -> bool {
+  pub fn long_poll(&self) -> bool {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<bool>(ChangeRequest::VT_WAITS, Some(false)).unwrap()}
+    unsafe { self._tab.get::<bool>(ChangeRequest::VT_LONG_POLL, Some(false)).unwrap()}
   }
   #[inline]
   pub fn cluster(&self) -> Option<&'a str> {
@@ -2355,11 +2355,11 @@ impl ::flatbuffers::Verifiable for ChangeRequest<'_> {
      .visit_field::<u64>("position", Self::VT_POSITION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("first", Self::VT_FIRST, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("end", Self::VT_END, false)?
-     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("unsent", Self::VT_UNSENT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next_unsent_key", Self::VT_NEXT_UNSENT_KEY, false)?
      .visit_field::<u8>("kinds", Self::VT_KINDS, false)?
      .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
      .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
-     .visit_field::<bool>("waits", Self::VT_WAITS, false)?
+     .visit_field::<bool>("long_poll", Self::VT_LONG_POLL, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("cluster", Self::VT_CLUSTER, false)?
      .finish();
     Ok(())
@@ -2369,11 +2369,11 @@ pub struct ChangeRequestArgs<'a> {
     pub position: u64,
     pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-    pub unsent: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub kinds: u8,
     pub page_bytes: u32,
     pub keys_only: bool,
-    pub waits: bool,
+    pub long_poll: bool,
     pub cluster: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
 impl<'a> Default for ChangeRequestArgs<'a> {
@@ -2383,11 +2383,11 @@ impl<'a> Default for ChangeRequestArgs<'a> {
       position: 0,
       first: None,
       end: None,
-      unsent: None,
+      next_unsent_key: None,
       kinds: 0,
       page_bytes: 0,
       keys_only: false,
-      waits: false,
+      long_poll: false,
       cluster: None,
     }
   }
@@ -2411,8 +2411,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeRequestBuilder<'a, 'b, 
     self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_END, end);
   }
   #[inline]
-  pub fn add_unsent(&mut self, unsent: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
-    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_UNSENT, unsent);
+  pub fn add_next_unsent_key(&mut self, next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_NEXT_UNSENT_KEY, next_unsent_key);
   }
   #[inline]
   pub fn add_kinds(&mut self, kinds: u8) {
@@ -2427,8 +2427,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeRequestBuilder<'a, 'b, 
     self.fbb_.push_slot::<bool>(ChangeRequest::VT_KEYS_ONLY, keys_only, false);
   }
   #[inline]
-  pub fn add_waits(&mut self, waits: bool) {
-    self.fbb_.push_slot::<bool>(ChangeRequest::VT_WAITS, waits, false);
+  pub fn add_long_poll(&mut self, long_poll: bool) {
+    self.fbb_.push_slot::<bool>(ChangeRequest::VT_LONG_POLL, long_poll, false);
   }
   #[inline]
   pub fn add_cluster(&mut self, cluster: ::flatbuffers::WIPOffset<&'b  str>) {
@@ -2455,11 +2455,11 @@ impl ::core::fmt::Debug for ChangeRequest<'_> {
       ds.field("position", &self.position());
       ds.field("first", &self.first());
       ds.field("end", &self.end());
-      ds.field("unsent", &self.unsent());
+      ds.field("next_unsent_key", &self.next_unsent_key());
       ds.field("kinds", &self.kinds());
       ds.field("page_bytes", &self.page_bytes());
       ds.field("keys_only", &self.keys_only());
-      ds.field("waits", &self.waits());
+      ds.field("long_poll", &self.long_poll());
       ds.field("cluster", &self.cluster());
       ds.finish()
   }
@@ -2485,7 +2485,7 @@ impl<'a> ::flatbuffers::Follow<'a> for ChangePage<'a> {
 impl<'a> ChangePage<'a> {
   pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
   pub const VT_LAST: ::flatbuffers::VOffsetT = 6;
-  pub const VT_UNSENT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 8;
   pub const VT_CHANGES: ::flatbuffers::VOffsetT = 10;
 
   #[inline]
@@ -2501,7 +2501,7 @@ impl<'a> ChangePage<'a> {
     builder.add_last(args.last);
     builder.add_position(args.position);
     if let Some(x) = args.changes { builder.add_changes(x); }
-    if let Some(x) = args.unsent { builder.add_unsent(x); }
+    if let Some(x) = args.next_unsent_key { builder.add_next_unsent_key(x); }
     builder.finish()
   }
 
@@ -2521,11 +2521,11 @@ impl<'a> ChangePage<'a> {
     unsafe { self._tab.get::<u64>(ChangePage::VT_LAST, Some(0)).unwrap()}
   }
   #[inline]
-  pub fn unsent(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+  pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_UNSENT, None)}
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_NEXT_UNSENT_KEY, None)}
   }
   #[inline]
   pub fn changes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
@@ -2544,7 +2544,7 @@ impl ::flatbuffers::Verifiable for ChangePage<'_> {
     v.visit_table(pos)?
      .visit_field::<u64>("position", Self::VT_POSITION, false)?
      .visit_field::<u64>("last", Self::VT_LAST, false)?
-     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("unsent", Self::VT_UNSENT, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next_unsent_key", Self::VT_NEXT_UNSENT_KEY, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("changes", Self::VT_CHANGES, false)?
      .finish();
     Ok(())
@@ -2553,7 +2553,7 @@ impl ::flatbuffers::Verifiable for ChangePage<'_> {
 pub struct ChangePageArgs<'a> {
     pub position: u64,
     pub last: u64,
-    pub unsent: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
     pub changes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
 }
 impl<'a> Default for ChangePageArgs<'a> {
@@ -2562,7 +2562,7 @@ impl<'a> Default for ChangePageArgs<'a> {
     ChangePageArgs {
       position: 0,
       last: 0,
-      unsent: None,
+      next_unsent_key: None,
       changes: None,
     }
   }
@@ -2582,8 +2582,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangePageBuilder<'a, 'b, A> 
     self.fbb_.push_slot::<u64>(ChangePage::VT_LAST, last, 0);
   }
   #[inline]
-  pub fn add_unsent(&mut self, unsent: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
-    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_UNSENT, unsent);
+  pub fn add_next_unsent_key(&mut self, next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_NEXT_UNSENT_KEY, next_unsent_key);
   }
   #[inline]
   pub fn add_changes(&mut self, changes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
@@ -2609,7 +2609,7 @@ impl ::core::fmt::Debug for ChangePage<'_> {
     let mut ds = f.debug_struct("ChangePage");
       ds.field("position", &self.position());
       ds.field("last", &self.last());
-      ds.field("unsent", &self.unsent());
+      ds.field("next_unsent_key", &self.next_unsent_key());
       ds.field("changes", &self.changes());
       ds.finish()
   }

@@ -1,6 +1,7 @@
 //! Fuzzers for snapshots, both as parts from a peer and as a backup file.
 //!
-//! Reaches: format.rs Header::decode ChunkHead::decode Trailer::decode
+//! Reaches: format.rs Header::decode ChunkHead::decode Trailer::decode decode_verified
+//! parse_snapshot_name
 
 use std::path::Path;
 

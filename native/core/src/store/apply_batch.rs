@@ -153,7 +153,7 @@ impl ApplyBatch {
     ) -> (ApplyBatch, Overlay) {
         self.staged_sessions.close(table, session_keyspace, batch);
         self.empty_ranges.close(&mut self.overlay);
-        batch.overlay(&session_prefix(session_keyspace), &self.users);
+        batch.add_overlay(&session_prefix(session_keyspace), &self.users);
         self.change_log.close(session_keyspace, batch);
         let next = ApplyBatch::new(
             self.applied,

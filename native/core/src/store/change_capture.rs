@@ -3,11 +3,11 @@
 use super::StoreError;
 use super::change_log::{Change, change};
 use super::executor::Executor;
-use crate::command::limits::HISTORY_BYTES_MAX;
+use crate::command::limits::CHANGE_LOG_BYTES_MAX;
 
 /// A record whose changes exceed the capacity of the change log stops the recording. A small record
 /// can do this, because every append logs the whole value.
-const RECORD_BYTES_MAX: usize = HISTORY_BYTES_MAX;
+const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log during inline execution
 /// (`no_slowdown`).
 const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -20,7 +20,7 @@ use super::keys::{
     session_prefix,
 };
 use super::write_batch::WriteBatchBuilder;
-use crate::command::limits::{HISTORY_BYTES_MAX, HISTORY_MS};
+use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use crate::generated::command::eraft::command::ChangeHeader;
 
 pub(super) const PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
@@ -194,7 +194,7 @@ impl ChangeLog {
     /// Records changes for one retention period after `time`. Returns the position of the next
     /// change.
     pub(super) fn extend_recording(&mut self, time: u64) -> u64 {
-        self.head.record_until = time + HISTORY_MS as u64;
+        self.head.record_until = time + CHANGE_LOG_RETENTION_MS as u64;
         self.head.end
     }
 
@@ -202,7 +202,9 @@ impl ChangeLog {
     /// periods.
     pub(super) fn discard_old(&mut self, time: u64) {
         let head = &mut self.head;
-        if head.floor < head.end && time.saturating_sub(head.next_floor_time) >= HISTORY_MS as u64 {
+        if head.floor < head.end
+            && time.saturating_sub(head.next_floor_time) >= CHANGE_LOG_RETENTION_MS as u64
+        {
             head.floor = head.floor.max(head.next_floor);
             (head.next_floor, head.next_floor_time) = (head.end, time);
         }
@@ -224,7 +226,7 @@ impl ChangeLog {
         head.end += change.bytes() as u64;
         head.floor = head
             .floor
-            .max(head.end.saturating_sub(HISTORY_BYTES_MAX as u64));
+            .max(head.end.saturating_sub(CHANGE_LOG_BYTES_MAX as u64));
     }
 
     /// Called when a change is not recorded. Turns recording off, and invalidates all positions

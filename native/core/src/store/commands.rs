@@ -29,7 +29,7 @@ impl Executor<'_> {
             let first_write = self.open_batch.overlay.writes().len();
             match batch.cross_shard {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
-                false => self.command(&command, &mut commands, revision)?,
+                false => self.execute_command(&command, &mut commands, revision)?,
             }
             self.capture_writes(first_write)?;
             revision += 1;
@@ -39,7 +39,7 @@ impl Executor<'_> {
 
     /// Executes one command. A transaction or Redis command consumes its sub-commands from `parts`.
     #[inline]
-    pub(super) fn command(
+    pub(super) fn execute_command(
         &mut self,
         command: &Command<'_>,
         parts: &mut Commands<'_>,
@@ -57,7 +57,7 @@ impl Executor<'_> {
             }
             _ => {
                 let outcome = self.execute_operation(command, revision)?;
-                self.result_builder.outcome(outcome);
+                self.result_builder.push_outcome(outcome);
             }
         }
         Ok(())
@@ -71,7 +71,7 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.outcome(rejection);
+            self.result_builder.push_outcome(rejection);
             return Ok(());
         }
         let current = self.read_and_charge(command.key)?;

@@ -33,7 +33,7 @@ const MEMORY_L0_FILES_MAX: usize = 4;
 pub(super) struct Database {
     pub(super) db: DB,
     pub(super) compaction_urgency: CompactionUrgency,
-    write: WriteOptions,
+    write_options: WriteOptions,
     write_no_slowdown: WriteOptions,
     pub(super) disk_options: ReadOptions,
     pub(super) cache_only_options: ReadOptions,
@@ -63,11 +63,11 @@ impl Database {
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
             compaction_urgency,
-            write: write_options(false),
+            write_options: write_options(false),
             write_no_slowdown: write_options(true),
             disk_options: ReadOptions::default(),
-            cache_only_options: tier(ReadTier::BlockCache),
-            flushed_only_options: tier(ReadTier::Persisted),
+            cache_only_options: read_options_for_tier(ReadTier::BlockCache),
+            flushed_only_options: read_options_for_tier(ReadTier::Persisted),
             memory_disk: options.memory_disk.clone(),
         };
         database.restrict_permissions();
@@ -134,7 +134,7 @@ impl Database {
         let options = if no_slowdown {
             &self.write_no_slowdown
         } else {
-            &self.write
+            &self.write_options
         };
         match self.db.write_opt(batch, options) {
             Err(error) if no_slowdown && error.kind() == ErrorKind::Incomplete => {
@@ -337,7 +337,7 @@ fn write_options(no_slowdown: bool) -> WriteOptions {
     options
 }
 
-fn tier(tier: ReadTier) -> ReadOptions {
+fn read_options_for_tier(tier: ReadTier) -> ReadOptions {
     let mut options = ReadOptions::default();
     options.set_read_tier(tier);
     options
@@ -346,7 +346,7 @@ fn tier(tier: ReadTier) -> ReadOptions {
 /// Returns two sets of read options for `snapshot`: one that reads only from memory, and one that
 /// may read from disk.
 pub(super) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOptions, ReadOptions) {
-    let mut cache_only = tier(ReadTier::BlockCache);
+    let mut cache_only = read_options_for_tier(ReadTier::BlockCache);
     cache_only.set_snapshot(snapshot);
     let mut with_disk = ReadOptions::default();
     with_disk.set_snapshot(snapshot);

@@ -26,7 +26,7 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         let outcome = self.delete_keys_in_range(command, revision)?;
-        self.result_builder.outcome(outcome);
+        self.result_builder.push_outcome(outcome);
         Ok(())
     }
 

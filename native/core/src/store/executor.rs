@@ -92,7 +92,7 @@ impl<'a> Executor<'a> {
     /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
     /// then for each batch: | length u32 | zero u32 | ResultBatch … | zero padding to 8 |
     /// ```
-    pub(super) fn record(
+    pub(super) fn execute_record(
         &mut self,
         record: RecordView<'_>,
         out: &mut Vec<u8>,
@@ -136,7 +136,7 @@ impl<'a> Executor<'a> {
             }
             KIND_COMMANDS => {
                 let revisions = first_revision..first_revision + u64::from(header.count);
-                self.payload(record.payload(), revisions, out)?
+                self.execute_payload(record.payload(), revisions, out)?
             }
             kind => {
                 return Err(StoreError::invalid_entry(
@@ -190,7 +190,7 @@ impl<'a> Executor<'a> {
     /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
     ///          must use a new record kind, at which older versions stop (safety rule 7).
     /// Tested:  tests/store/apply_batch.rs, a_malformed_committed_record_is_handled_identically_on_all_replicas.
-    fn payload(
+    fn execute_payload(
         &mut self,
         payload: &[u8],
         revisions: Range<u64>,
@@ -209,7 +209,7 @@ impl<'a> Executor<'a> {
             if self.context.mode.results {
                 out.extend_from_slice(&[0; 8]);
             }
-            self.batch(&batch, revision, out)?;
+            self.execute_batch(&batch, revision, out)?;
             if self.context.mode.results {
                 let length = (out.len() - start - 8) as u32;
                 out[start..start + 4].copy_from_slice(&length.to_le_bytes());
@@ -221,7 +221,7 @@ impl<'a> Executor<'a> {
         Ok(count)
     }
 
-    fn batch(
+    fn execute_batch(
         &mut self,
         batch: &BatchView<'_>,
         revision: u64,

@@ -76,7 +76,7 @@ pub(crate) const EXECUTE: Decoder = Decoder::new("evaluate", sample_batches, |ba
 pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
     "answer",
     || vec![sample_read(), sample_scan(), sample_changes()],
-    |request| with_store(|store| answer(store, request)),
+    |request| with_store(|store| fuzz_read_request(store, request)),
 )
 .with_memory(STORE_BYTES);
 pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
@@ -150,7 +150,7 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
 }
 
 /// Tries `request` as each kind of read. No request may make a healthy store report corruption.
-fn answer(store: &Store, request: &[u8]) -> bool {
+fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
     let (snapshot, [mut read, mut page, mut changes]) = (
         store.read_snapshot(GROUP).unwrap(),
         [const { Vec::new() }; 3],
@@ -167,13 +167,13 @@ fn answer(store: &Store, request: &[u8]) -> bool {
             .map(|_| flatbuffers::root::<fbs::ChangePage>(&changes).is_ok()),
     ];
     store.expire_scan_snapshots(u64::MAX);
-    for answer in &responses {
+    for response in &responses {
         assert!(
             !matches!(
-                answer,
+                response,
                 Ok(false) | Err(StoreError::Corrupted { .. } | StoreError::Io { .. })
             ),
-            "{answer:?}"
+            "{response:?}"
         );
     }
     responses.iter().any(Result::is_ok)

@@ -41,7 +41,7 @@ impl Executor<'_> {
     /// Executes a lock, renew or unlock command.
     pub(super) fn lock(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
         if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.outcome(rejection);
+            self.result_builder.push_outcome(rejection);
             return Ok(());
         }
         let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
@@ -62,14 +62,15 @@ impl Executor<'_> {
                 }
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
                 self.result_builder
-                    .outcome(Outcome::number(held_version.is_some().into()));
+                    .push_outcome(Outcome::number(held_version.is_some().into()));
             }
             (_, Some((token, _))) => {
                 self.update_expiry(name, expires_at)?;
                 state.key_version = Some((token, expires_at));
-                self.result_builder.outcome(Outcome::number(token as i64));
+                self.result_builder
+                    .push_outcome(Outcome::number(token as i64));
             }
-            (kind::RENEW, None) => self.result_builder.outcome(Outcome::number(0)),
+            (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
             _ if state.key_version.is_none() && is_next => {
                 self.open_batch.overlay.put(name, revision, value);
                 self.open_batch.overlay.last_write().expires_at = expires_at;
@@ -77,7 +78,7 @@ impl Executor<'_> {
                     (Some((revision, expires_at)), Some(request_id));
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
                 self.result_builder
-                    .outcome(Outcome::number(revision as i64));
+                    .push_outcome(Outcome::number(revision as i64));
             }
             _ => self.enqueue_waiter(&mut state, request_id, expires_at),
         }

@@ -106,7 +106,7 @@ impl Store {
     /// Returns the shards ordered by start key, and then by group id, which puts older shards
     /// first.
     fn shards_in_order(&self) -> Vec<(u32, KeyRange)> {
-        let with_range = |group| Some((group, self.place(group)?.0));
+        let with_range = |group| Some((group, self.key_range_and_size(group)?.0));
         let mut shards: Vec<_> = self.groups().into_iter().filter_map(with_range).collect();
         shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
         shards

@@ -67,7 +67,7 @@ impl Executor<'_> {
         let parts = parts.take(command.parts.into());
         let watched: Vec<_> = parts.filter(|part| part.kind == kind::UNCHANGED).collect();
         if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.outcome(rejection);
+            self.result_builder.push_outcome(rejection);
             return Ok(());
         }
         let savepoint = self.open_batch.key_savepoint();

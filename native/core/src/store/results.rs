@@ -78,7 +78,7 @@ impl ResultBuilder {
         &self.data
     }
 
-    pub(super) fn outcome(&mut self, outcome: Outcome) {
+    pub(super) fn push_outcome(&mut self, outcome: Outcome) {
         if self.is_enabled {
             self.push(outcome.status, 0, 0, 0, 0, outcome.number);
         }
@@ -87,19 +87,19 @@ impl ResultBuilder {
     /// Adds a successful result that carries a revision and a value, such as the entry that a put
     /// replaced.
     pub(super) fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
-        self.entry(OK, 0, 0, entry);
+        self.push_entry_result(OK, 0, 0, entry);
     }
 
     /// Adds a placeholder result for a transaction, and returns its offset for
     /// `finish_transaction`.
     pub(super) fn begin_transaction(&mut self) -> usize {
         let offset = self.results.len();
-        self.outcome(Outcome::DONE);
+        self.push_outcome(Outcome::DONE);
         offset
     }
 
     pub(super) fn push_failed_condition(&mut self, position: u16, entry: Option<(u64, &[u8])>) {
-        self.entry(CONDITION_FAILED, IS_CONDITION, position, entry);
+        self.push_entry_result(CONDITION_FAILED, IS_CONDITION, position, entry);
     }
 
     /// Removes the failed conditions of the transaction at `offset`.
@@ -123,7 +123,13 @@ impl ResultBuilder {
         }
     }
 
-    fn entry(&mut self, status: u8, flags: u8, count: u16, entry: Option<(u64, &[u8])>) {
+    fn push_entry_result(
+        &mut self,
+        status: u8,
+        flags: u8,
+        count: u16,
+        entry: Option<(u64, &[u8])>,
+    ) {
         if !self.is_enabled {
             return;
         }

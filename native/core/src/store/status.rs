@@ -30,10 +30,10 @@ pub struct StoreStatus {
 impl Store {
     /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
     /// group has no state on this node. Takes a few microseconds.
-    pub fn place(&self, group: u32) -> Option<(KeyRange, u64)> {
-        let place = self.published.lock().state(group)?.descriptor.clone();
-        let key_range = place.key_range.clone();
-        let (from, end) = data_rows(place.data_keyspace.id(), &key_range);
+    pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
+        let descriptor = self.published.lock().state(group)?.descriptor.clone();
+        let key_range = descriptor.key_range.clone();
+        let (from, end) = data_rows(descriptor.data_keyspace.id(), &key_range);
         Some((key_range, self.database.table_bytes(&from, &end)))
     }
 }

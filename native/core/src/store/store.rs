@@ -235,7 +235,7 @@ impl Store {
         let result = catch_panic(|| {
             while !executor.is_full(results.len() - results_start) {
                 let Some(record) = records.next() else { break };
-                executor.record(record, results)?;
+                executor.execute_record(record, results)?;
             }
             Ok(())
         });

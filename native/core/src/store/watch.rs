@@ -177,7 +177,7 @@ impl ChangePageBuilder<'_> {
         let fields = fbs::ChangePageArgs {
             position: self.position,
             last: log_end,
-            unsent: Some(builder.create_vector(&self.next_unsent_key)),
+            next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
             changes: Some(builder.create_vector(&self.changes)),
         };
         let page = fbs::ChangePage::create(&mut builder, &fields);

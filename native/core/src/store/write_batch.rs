@@ -111,7 +111,7 @@ impl WriteBatchBuilder {
 
     /// Adds the last write of each key, in key order. RocksDB inserts a sorted batch into the
     /// memtable faster.
-    pub(super) fn overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
+    pub(super) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);
         let bytes = overlay.memory_bytes();

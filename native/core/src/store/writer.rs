@@ -132,9 +132,9 @@ impl Store {
             &mut writer.batch,
         );
         let prefix = data_prefix(old_descriptor.data_keyspace.id());
-        writer.batch.overlay(&prefix, &overlay);
+        writer.batch.add_overlay(&prefix, &overlay);
         let prefix = timer_prefix(old_descriptor.data_keyspace.id());
-        writer.batch.overlay(&prefix, &closed.timers);
+        writer.batch.add_overlay(&prefix, &closed.timers);
         writer.closed.push(closed);
         writer.spare_overlay = overlay;
         writer.spare_overlay.clear();

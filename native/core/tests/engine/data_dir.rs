@@ -100,7 +100,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
 
 #[test]
 fn an_older_copy_of_the_directory_lacks_later_incarnations() {
-    let name = disk_name("openings");
+    let name = disk_name("incarnations");
     let start_with_entropy = |entropy| {
         open(Options {
             track_incarnations: true,

@@ -330,7 +330,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     let report = inspect_files(&snapshot).unwrap();
     for expected in [
         r#"{"kind":"snapshot","version":4,"#,
-        r#""founders":"07070707070707070707070707070707","cluster":"","group":1,"index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
+        r#""bootstrapId":"07070707070707070707070707070707","cluster":"","group":1,"index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
         r#""confIndex":4,"conf":"4142","#,
         r#""chunks":1,"rows":10,"#,
         r#""keys":9,"sessions":1,"#,
@@ -345,7 +345,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     );
     let report = inspect_files(&data).unwrap();
     for expected in [
-        r#"{"kind":"data","founders":"07070707070707070707070707070707","replica":1,"uid":""#,
+        r#"{"kind":"data","bootstrapId":"07070707070707070707070707070707","nodeId":1,"uid":""#,
         r#","log":{"kind":"log","#,
         r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","start":"","end":"","system":false,"keys":9,"sessions":1,"#,
         r#""snapshots":[{"kind":"snapshot","#,

@@ -254,7 +254,7 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     close(handle);
     let fs = memory_files(&name).unwrap();
     for leftover in [
-        format!("{}.made", snapshot_name((GROUP, 9, 1))),
+        format!("{}.tmp", snapshot_name((GROUP, 9, 1))),
         format!("{}.part", snapshot_name((GROUP, 8, 1))),
         "mine.txt".to_owned(),
     ] {

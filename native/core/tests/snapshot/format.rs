@@ -55,7 +55,7 @@ fn write(
     per_chunk: u64,
     filler: usize,
 ) -> Vec<u8> {
-    let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.made"), header).unwrap();
+    let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.tmp"), header).unwrap();
     for i in rows {
         let (key, value) = row(i, filler);
         writer.add_row(&key, &value);
@@ -298,7 +298,7 @@ fn an_out_of_range_length_is_rejected() {
 fn a_duplicate_key_or_an_invalid_row_is_rejected() {
     let fs = disk();
     let mut writer =
-        Writer::begin(&fs, Path::new(FILE), Path::new("/s/a.made"), &header(1)).unwrap();
+        Writer::begin(&fs, Path::new(FILE), Path::new("/s/a.tmp"), &header(1)).unwrap();
     for i in [1, 2, 2] {
         let (key, value) = row(i, 0);
         writer.add_row(&key, &value);

@@ -26,7 +26,7 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
         ..Header::default()
     };
     let path = Path::new("/s/a.snap");
-    let mut writer = Writer::begin(&fs, path, Path::new("/s/a.made"), &header).unwrap();
+    let mut writer = Writer::begin(&fs, path, Path::new("/s/a.tmp"), &header).unwrap();
     for i in 0..rows {
         writer.add_row(&[&[3, 0, 0][..], &i.to_be_bytes()].concat(), &[id; 700]);
         writer.end_chunk().unwrap();

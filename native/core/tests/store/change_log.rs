@@ -1,7 +1,7 @@
 //! A group's change log: its contents, its retention, and that a gap is always reported.
 
 use eraft_core::command::kind;
-use eraft_core::command::limits::HISTORY_MS;
+use eraft_core::command::limits::CHANGE_LOG_RETENTION_MS;
 use eraft_core::generated::command::eraft::command::ChangeHeader;
 use eraft_core::store::StoreError::HistoryLost;
 
@@ -90,7 +90,7 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
     let put_both = |value| Batch::new().put(b"a", value).put(b"b", value);
     shards.apply_one(GROUP, put_both(b"1"));
     let mut watcher = Watcher {
-        unsent: vec![0],
+        next_unsent_key: vec![0],
         ..watch(&mut shards)
     };
     assert_eq!(
@@ -102,7 +102,7 @@ fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
         watcher.next_page(shards.store(), GROUP, MIB).unwrap(),
         ["put a=2", "put b=2"]
     );
-    assert!(watcher.unsent.is_empty());
+    assert!(watcher.next_unsent_key.is_empty());
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
     let mut shards = ShardedStore::new();
     let mut watcher = watch(&mut shards);
     shards.apply_one(GROUP, Batch::new().put(b"a", &[1; 10_000]));
-    shards.advance_time(GROUP, HISTORY_MS);
+    shards.advance_time(GROUP, CHANGE_LOG_RETENTION_MS);
     assert_eq!(
         watcher.next_page(shards.store(), GROUP, MIB).unwrap().len(),
         1

@@ -145,35 +145,31 @@ fn the_digest_does_not_depend_on_flushes_or_compactions() {
 #[test]
 fn sessions_and_the_applied_index_affect_the_digest() {
     let mut digests = std::collections::BTreeSet::new();
-    let mut put = new_store();
-    put.apply_one(Batch::new().put(b"k", b"v"));
-    digests.insert(digest(&put));
-    put.apply_one(Batch::register());
-    digests.insert(digest(&put));
-    let id = put.applied().revision;
-    put.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
-    digests.insert(digest(&put));
-    put.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v")); // A duplicate, but the applied index advances.
-    digests.insert(digest(&put));
+    let mut db = new_store();
+    db.apply_one(Batch::new().put(b"k", b"v"));
+    digests.insert(digest(&db));
+    db.apply_one(Batch::register());
+    digests.insert(digest(&db));
+    let id = db.applied().revision;
+    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v"));
+    digests.insert(digest(&db));
+    db.apply_one(Batch::in_session(id, 1, 0).put(b"k", b"v")); // A duplicate, but the applied index advances.
+    digests.insert(digest(&db));
     assert_eq!(digests.len(), 4);
     // The same data at the same index and revision, written with and without a session.
     let written = |new_batch: fn(u64) -> Batch| {
-        let mut machine = new_store();
-        machine.apply_one(Batch::register());
-        machine.apply_one(new_batch(1).put(b"k", b"v"));
-        assert_eq!(machine.applied().revision, 2);
-        digest(&machine)
+        let mut db = new_store();
+        db.apply_one(Batch::register());
+        db.apply_one(new_batch(1).put(b"k", b"v"));
+        assert_eq!(db.applied().revision, 2);
+        digest(&db)
     };
     assert_ne!(
         written(|id| Batch::in_session(id, 1, 0)),
         written(|_| Batch::new())
     );
     assert_eq!(new_store().store().digest(GROUP).unwrap().0.index, 0);
-    let untouched = digest(&put);
-    assert_eq!(put.store().digest(GROUP + 1).unwrap().0.index, 0);
-    assert_eq!(
-        digest(&put),
-        untouched,
-        "computing a digest changes nothing"
-    );
+    let untouched = digest(&db);
+    assert_eq!(db.store().digest(GROUP + 1).unwrap().0.index, 0);
+    assert_eq!(digest(&db), untouched, "computing a digest changes nothing");
 }

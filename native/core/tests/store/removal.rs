@@ -61,7 +61,7 @@ fn removing_a_group_deletes_only_its_own_rows() {
         let before = sst_bytes(&shards);
         let snapshot = shards.store().read_snapshot(2).unwrap();
         shards.store().remove(2, 7).unwrap();
-        assert!(shards.store().place(2).is_none());
+        assert!(shards.store().key_range_and_size(2).is_none());
         assert_eq!(shards.store().removed_replicas(), [(2, 7)]);
         assert_eq!(shards.store().unfinished_removals(), [2]);
         shards.store().finish_removal(2).unwrap();
@@ -141,7 +141,7 @@ fn a_late_split_does_not_bring_a_removed_group_back() {
     shards.store().finish_removal(2).unwrap();
     let before = sst_bytes(&shards);
     assert!(shards.split(GROUP, 2, b"h").is_empty());
-    assert!(shards.store().place(2).is_none());
+    assert!(shards.store().key_range_and_size(2).is_none());
     assert!(
         sst_bytes(&shards) < before * 3 / 4,
         "the child's rows are still deleted"

@@ -31,7 +31,10 @@ fn key_range(start: &str, end: &str) -> KeyRange {
 }
 
 fn range_of(shards: &ShardedStore, group: u32) -> Option<KeyRange> {
-    shards.store().place(group).map(|(key_range, _)| key_range)
+    shards
+        .store()
+        .key_range_and_size(group)
+        .map(|(key_range, _)| key_range)
 }
 
 #[test]

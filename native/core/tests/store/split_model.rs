@@ -173,7 +173,7 @@ impl Harness {
         let found = self.shards.entries(group).into_iter();
         let found: BTreeMap<_, _> = found.map(|(key, revision, _)| (key, revision)).collect();
         assert_eq!(found, model.entries, "group {group}");
-        let (scope, _) = self.shards.store().place(group).unwrap();
+        let (scope, _) = self.shards.store().key_range_and_size(group).unwrap();
         let bounds = (scope.start, scope.end, scope.system);
         let expected = (model.start.clone(), model.end.clone(), model.system);
         assert_eq!(bounds, expected, "group {group}");

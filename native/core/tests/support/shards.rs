@@ -131,7 +131,8 @@ impl ShardedStore {
         while !waiting.is_empty() {
             let before = waiting.len();
             waiting.retain(|group| {
-                let exists = self.logs[group].base == 0 || self.store().place(*group).is_some();
+                let exists =
+                    self.logs[group].base == 0 || self.store().key_range_and_size(*group).is_some();
                 if exists {
                     self.catch_up(*group);
                 }
@@ -166,7 +167,7 @@ impl ShardedStore {
 
     /// Returns all entries of the group, as (key, revision, value).
     pub fn entries(&self, group: u32) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
-        let (scope, _) = self.store().place(group).expect("a state");
+        let (scope, _) = self.store().key_range_and_size(group).expect("a state");
         let page = self.scan(
             group,
             &ScanRequest {

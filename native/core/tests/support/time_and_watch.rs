@@ -68,7 +68,7 @@ impl ShardedStore {
 #[derive(Clone, Default)]
 pub struct Watcher {
     pub position: u64,
-    pub unsent: Vec<u8>,
+    pub next_unsent_key: Vec<u8>,
 }
 
 impl Watcher {
@@ -82,7 +82,7 @@ impl Watcher {
         let mut builder = FlatBufferBuilder::new();
         let fields = fbs::ChangeRequestArgs {
             position: self.position,
-            unsent: Some(builder.create_vector(&self.unsent)),
+            next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
             kinds: 0xff,
             page_bytes,
             ..Default::default()
@@ -92,7 +92,10 @@ impl Watcher {
         let mut out = Vec::new();
         store.changes(group, builder.finished_data(), &mut out)?;
         let page = flatbuffers::root::<fbs::ChangePage>(&out).unwrap();
-        (self.position, self.unsent) = (page.position(), page.unsent().unwrap().bytes().to_vec());
+        (self.position, self.next_unsent_key) = (
+            page.position(),
+            page.next_unsent_key().unwrap().bytes().to_vec(),
+        );
         let (mut bytes, mut changes) = (page.changes().unwrap().bytes(), Vec::new());
         while let Some((&header, rest)) = bytes.split_first_chunk() {
             let header = fbs::ChangeHeader(header);

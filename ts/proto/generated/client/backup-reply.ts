@@ -25,7 +25,7 @@ static getSizePrefixedRootAsBackupReply(bb:flatbuffers.ByteBuffer, obj?:BackupRe
   return (obj || new BackupReply()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-replica():number {
+node():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
@@ -49,8 +49,8 @@ static startBackupReply(builder:flatbuffers.Builder) {
   builder.startObject(2);
 }
 
-static addReplica(builder:flatbuffers.Builder, replica:number) {
-  builder.addFieldInt32(0, replica, 0);
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldInt32(0, node, 0);
 }
 
 static addData(builder:flatbuffers.Builder, dataOffset:flatbuffers.Offset) {
@@ -74,9 +74,9 @@ static endBackupReply(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createBackupReply(builder:flatbuffers.Builder, replica:number, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createBackupReply(builder:flatbuffers.Builder, node:number, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
   BackupReply.startBackupReply(builder);
-  BackupReply.addReplica(builder, replica);
+  BackupReply.addNode(builder, node);
   BackupReply.addData(builder, dataOffset);
   return BackupReply.endBackupReply(builder);
 }

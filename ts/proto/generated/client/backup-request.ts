@@ -35,17 +35,17 @@ backup():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-replica():number {
+node():number {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-part():number {
+chunkIndex():number {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-cut():bigint {
+crossShardSnapshot():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -58,16 +58,16 @@ static addBackup(builder:flatbuffers.Builder, backup:bigint) {
   builder.addFieldInt64(0, backup, BigInt('0'));
 }
 
-static addReplica(builder:flatbuffers.Builder, replica:number) {
-  builder.addFieldInt32(1, replica, 0);
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldInt32(1, node, 0);
 }
 
-static addPart(builder:flatbuffers.Builder, part:number) {
-  builder.addFieldInt32(2, part, 0);
+static addChunkIndex(builder:flatbuffers.Builder, chunkIndex:number) {
+  builder.addFieldInt32(2, chunkIndex, 0);
 }
 
-static addCut(builder:flatbuffers.Builder, cut:bigint) {
-  builder.addFieldInt64(3, cut, BigInt('0'));
+static addCrossShardSnapshot(builder:flatbuffers.Builder, crossShardSnapshot:bigint) {
+  builder.addFieldInt64(3, crossShardSnapshot, BigInt('0'));
 }
 
 static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -75,12 +75,12 @@ static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, replica:number, part:number, cut:bigint):flatbuffers.Offset {
+static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, node:number, chunkIndex:number, crossShardSnapshot:bigint):flatbuffers.Offset {
   BackupRequest.startBackupRequest(builder);
   BackupRequest.addBackup(builder, backup);
-  BackupRequest.addReplica(builder, replica);
-  BackupRequest.addPart(builder, part);
-  BackupRequest.addCut(builder, cut);
+  BackupRequest.addNode(builder, node);
+  BackupRequest.addChunkIndex(builder, chunkIndex);
+  BackupRequest.addCrossShardSnapshot(builder, crossShardSnapshot);
   return BackupRequest.endBackupRequest(builder);
 }
 }

@@ -25,11 +25,11 @@ kind():number {
   return this.bb!.readUint8(this.bb_pos);
 }
 
-neighbourLow():number {
+neighborLow():number {
   return this.bb!.readUint8(this.bb_pos + 1);
 }
 
-neighbourHigh():number {
+neighborHigh():number {
   return this.bb!.readUint16(this.bb_pos + 2);
 }
 
@@ -49,13 +49,13 @@ static sizeOf():number {
   return 16;
 }
 
-static createFrameHeader(builder:flatbuffers.Builder, kind: number, neighbour_low: number, neighbour_high: number, group: number, request: number, deadline_ms: number):flatbuffers.Offset {
+static createFrameHeader(builder:flatbuffers.Builder, kind: number, neighbor_low: number, neighbor_high: number, group: number, request: number, deadline_ms: number):flatbuffers.Offset {
   builder.prep(4, 16);
   builder.writeInt32(deadline_ms);
   builder.writeInt32(request);
   builder.writeInt32(group);
-  builder.writeInt16(neighbour_high);
-  builder.writeInt8(neighbour_low);
+  builder.writeInt16(neighbor_high);
+  builder.writeInt8(neighbor_low);
   builder.writeInt8(kind);
   return builder.offset();
 }

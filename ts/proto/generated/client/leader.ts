@@ -29,7 +29,7 @@ static getSizePrefixedRootAsLeader(bb:flatbuffers.ByteBuffer, obj?:Leader):Leade
   return (obj || new Leader()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-replica():number {
+node():number {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
@@ -57,8 +57,8 @@ static startLeader(builder:flatbuffers.Builder) {
   builder.startObject(4);
 }
 
-static addReplica(builder:flatbuffers.Builder, replica:number) {
-  builder.addFieldInt32(0, replica, 0);
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldInt32(0, node, 0);
 }
 
 static addAddress(builder:flatbuffers.Builder, addressOffset:flatbuffers.Offset) {
@@ -78,9 +78,9 @@ static endLeader(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createLeader(builder:flatbuffers.Builder, replica:number, addressOffset:flatbuffers.Offset, endpointsOffset:flatbuffers.Offset, removed:boolean):flatbuffers.Offset {
+static createLeader(builder:flatbuffers.Builder, node:number, addressOffset:flatbuffers.Offset, endpointsOffset:flatbuffers.Offset, removed:boolean):flatbuffers.Offset {
   Leader.startLeader(builder);
-  Leader.addReplica(builder, replica);
+  Leader.addNode(builder, node);
   Leader.addAddress(builder, addressOffset);
   Leader.addEndpoints(builder, endpointsOffset);
   Leader.addRemoved(builder, removed);

@@ -29,7 +29,7 @@ static getSizePrefixedRootAsShardMap(bb:flatbuffers.ByteBuffer, obj?:ShardMap):S
   return (obj || new ShardMap()).__init(bb.readInt32(bb.position()) + bb.position(), bb);
 }
 
-number():bigint {
+version():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 4);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -63,8 +63,8 @@ static startShardMap(builder:flatbuffers.Builder) {
   builder.startObject(3);
 }
 
-static addNumber(builder:flatbuffers.Builder, number:bigint) {
-  builder.addFieldInt64(0, number, BigInt('0'));
+static addVersion(builder:flatbuffers.Builder, version:bigint) {
+  builder.addFieldInt64(0, version, BigInt('0'));
 }
 
 static addShards(builder:flatbuffers.Builder, shardsOffset:flatbuffers.Offset) {
@@ -96,9 +96,9 @@ static endShardMap(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createShardMap(builder:flatbuffers.Builder, number:bigint, shardsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createShardMap(builder:flatbuffers.Builder, version:bigint, shardsOffset:flatbuffers.Offset, dataOffset:flatbuffers.Offset):flatbuffers.Offset {
   ShardMap.startShardMap(builder);
-  ShardMap.addNumber(builder, number);
+  ShardMap.addVersion(builder, version);
   ShardMap.addShards(builder, shardsOffset);
   ShardMap.addData(builder, dataOffset);
   return ShardMap.endShardMap(builder);

@@ -42,7 +42,7 @@ cluster(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-replica():number {
+node():number {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
@@ -95,8 +95,8 @@ static addCluster(builder:flatbuffers.Builder, clusterOffset:flatbuffers.Offset)
   builder.addFieldOffset(2, clusterOffset, 0);
 }
 
-static addReplica(builder:flatbuffers.Builder, replica:number) {
-  builder.addFieldInt32(3, replica, 0);
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldInt32(3, node, 0);
 }
 
 static addServer(builder:flatbuffers.Builder, serverOffset:flatbuffers.Offset) {
@@ -128,12 +128,12 @@ static endWelcome(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createWelcome(builder:flatbuffers.Builder, version:number, features:bigint, clusterOffset:flatbuffers.Offset, replica:number, serverOffset:flatbuffers.Offset, keyBytesMax:number, valueBytesMax:number, frameBytesMax:number, batchCommandsMax:number, inflightBatchesMax:number):flatbuffers.Offset {
+static createWelcome(builder:flatbuffers.Builder, version:number, features:bigint, clusterOffset:flatbuffers.Offset, node:number, serverOffset:flatbuffers.Offset, keyBytesMax:number, valueBytesMax:number, frameBytesMax:number, batchCommandsMax:number, inflightBatchesMax:number):flatbuffers.Offset {
   Welcome.startWelcome(builder);
   Welcome.addVersion(builder, version);
   Welcome.addFeatures(builder, features);
   Welcome.addCluster(builder, clusterOffset);
-  Welcome.addReplica(builder, replica);
+  Welcome.addNode(builder, node);
   Welcome.addServer(builder, serverOffset);
   Welcome.addKeyBytesMax(builder, keyBytesMax);
   Welcome.addValueBytesMax(builder, valueBytesMax);

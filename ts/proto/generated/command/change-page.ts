@@ -37,17 +37,17 @@ last():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-unsent(index: number):number|null {
+nextUnsentKey(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
 }
 
-unsentLength():number {
+nextUnsentKeyLength():number {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-unsentArray():Uint8Array|null {
+nextUnsentKeyArray():Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
@@ -79,11 +79,11 @@ static addLast(builder:flatbuffers.Builder, last:bigint) {
   builder.addFieldInt64(1, last, BigInt('0'));
 }
 
-static addUnsent(builder:flatbuffers.Builder, unsentOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(2, unsentOffset, 0);
+static addNextUnsentKey(builder:flatbuffers.Builder, nextUnsentKeyOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(2, nextUnsentKeyOffset, 0);
 }
 
-static createUnsentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+static createNextUnsentKeyVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
   builder.startVector(1, data.length, 1);
   for (let i = data.length - 1; i >= 0; i--) {
     builder.addInt8(data[i]!);
@@ -91,7 +91,7 @@ static createUnsentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array)
   return builder.endVector();
 }
 
-static startUnsentVector(builder:flatbuffers.Builder, numElems:number) {
+static startNextUnsentKeyVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
@@ -116,11 +116,11 @@ static endChangePage(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createChangePage(builder:flatbuffers.Builder, position:bigint, last:bigint, unsentOffset:flatbuffers.Offset, changesOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createChangePage(builder:flatbuffers.Builder, position:bigint, last:bigint, nextUnsentKeyOffset:flatbuffers.Offset, changesOffset:flatbuffers.Offset):flatbuffers.Offset {
   ChangePage.startChangePage(builder);
   ChangePage.addPosition(builder, position);
   ChangePage.addLast(builder, last);
-  ChangePage.addUnsent(builder, unsentOffset);
+  ChangePage.addNextUnsentKey(builder, nextUnsentKeyOffset);
   ChangePage.addChanges(builder, changesOffset);
   return ChangePage.endChangePage(builder);
 }

@@ -67,17 +67,17 @@ endArray():Uint8Array|null {
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
 
-unsent(index: number):number|null {
+nextUnsentKey(index: number):number|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
 }
 
-unsentLength():number {
+nextUnsentKeyLength():number {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
 }
 
-unsentArray():Uint8Array|null {
+nextUnsentKeyArray():Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
 }
@@ -97,7 +97,7 @@ keysOnly():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-waits():boolean {
+longPoll():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 18);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
@@ -149,11 +149,11 @@ static startEndVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
-static addUnsent(builder:flatbuffers.Builder, unsentOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(3, unsentOffset, 0);
+static addNextUnsentKey(builder:flatbuffers.Builder, nextUnsentKeyOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(3, nextUnsentKeyOffset, 0);
 }
 
-static createUnsentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+static createNextUnsentKeyVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
   builder.startVector(1, data.length, 1);
   for (let i = data.length - 1; i >= 0; i--) {
     builder.addInt8(data[i]!);
@@ -161,7 +161,7 @@ static createUnsentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array)
   return builder.endVector();
 }
 
-static startUnsentVector(builder:flatbuffers.Builder, numElems:number) {
+static startNextUnsentKeyVector(builder:flatbuffers.Builder, numElems:number) {
   builder.startVector(1, numElems, 1);
 }
 
@@ -177,8 +177,8 @@ static addKeysOnly(builder:flatbuffers.Builder, keysOnly:boolean) {
   builder.addFieldInt8(6, +keysOnly, +false);
 }
 
-static addWaits(builder:flatbuffers.Builder, waits:boolean) {
-  builder.addFieldInt8(7, +waits, +false);
+static addLongPoll(builder:flatbuffers.Builder, longPoll:boolean) {
+  builder.addFieldInt8(7, +longPoll, +false);
 }
 
 static addCluster(builder:flatbuffers.Builder, clusterOffset:flatbuffers.Offset) {
@@ -190,16 +190,16 @@ static endChangeRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createChangeRequest(builder:flatbuffers.Builder, position:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, unsentOffset:flatbuffers.Offset, kinds:number, pageBytes:number, keysOnly:boolean, waits:boolean, clusterOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createChangeRequest(builder:flatbuffers.Builder, position:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, nextUnsentKeyOffset:flatbuffers.Offset, kinds:number, pageBytes:number, keysOnly:boolean, longPoll:boolean, clusterOffset:flatbuffers.Offset):flatbuffers.Offset {
   ChangeRequest.startChangeRequest(builder);
   ChangeRequest.addPosition(builder, position);
   ChangeRequest.addFirst(builder, firstOffset);
   ChangeRequest.addEnd(builder, endOffset);
-  ChangeRequest.addUnsent(builder, unsentOffset);
+  ChangeRequest.addNextUnsentKey(builder, nextUnsentKeyOffset);
   ChangeRequest.addKinds(builder, kinds);
   ChangeRequest.addPageBytes(builder, pageBytes);
   ChangeRequest.addKeysOnly(builder, keysOnly);
-  ChangeRequest.addWaits(builder, waits);
+  ChangeRequest.addLongPoll(builder, longPoll);
   ChangeRequest.addCluster(builder, clusterOffset);
   return ChangeRequest.endChangeRequest(builder);
 }

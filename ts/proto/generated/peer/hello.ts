@@ -37,14 +37,14 @@ levelMax():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-founders():string|null
-founders(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-founders(optionalEncoding?:any):string|Uint8Array|null {
+bootstrapId():string|null
+bootstrapId(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+bootstrapId(optionalEncoding?:any):string|Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-replica():number {
+node():number {
   const offset = this.bb!.__offset(this.bb_pos, 10);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
@@ -73,7 +73,7 @@ peerAddress(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-blank():boolean {
+uninitialized():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 20);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
@@ -93,12 +93,12 @@ term():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-damaged():boolean {
+logDamaged():boolean {
   const offset = this.bb!.__offset(this.bb_pos, 28);
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-boot():bigint {
+incarnation():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 30);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -110,14 +110,14 @@ cluster(optionalEncoding?:any):string|Uint8Array|null {
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-knownBoots():string|null
-knownBoots(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-knownBoots(optionalEncoding?:any):string|Uint8Array|null {
+knownIncarnations():string|null
+knownIncarnations(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+knownIncarnations(optionalEncoding?:any):string|Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 34);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
 
-continues():bigint {
+confirmedIncarnation():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 36);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -161,12 +161,12 @@ static addLevelMax(builder:flatbuffers.Builder, levelMax:number) {
   builder.addFieldInt32(1, levelMax, 0);
 }
 
-static addFounders(builder:flatbuffers.Builder, foundersOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(2, foundersOffset, 0);
+static addBootstrapId(builder:flatbuffers.Builder, bootstrapIdOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(2, bootstrapIdOffset, 0);
 }
 
-static addReplica(builder:flatbuffers.Builder, replica:number) {
-  builder.addFieldInt32(3, replica, 0);
+static addNode(builder:flatbuffers.Builder, node:number) {
+  builder.addFieldInt32(3, node, 0);
 }
 
 static addUid(builder:flatbuffers.Builder, uid:bigint) {
@@ -185,8 +185,8 @@ static addPeerAddress(builder:flatbuffers.Builder, peerAddressOffset:flatbuffers
   builder.addFieldOffset(7, peerAddressOffset, 0);
 }
 
-static addBlank(builder:flatbuffers.Builder, blank:boolean) {
-  builder.addFieldInt8(8, +blank, +false);
+static addUninitialized(builder:flatbuffers.Builder, uninitialized:boolean) {
+  builder.addFieldInt8(8, +uninitialized, +false);
 }
 
 static addKnownUid(builder:flatbuffers.Builder, knownUid:bigint) {
@@ -201,24 +201,24 @@ static addTerm(builder:flatbuffers.Builder, term:bigint) {
   builder.addFieldInt64(11, term, BigInt('0'));
 }
 
-static addDamaged(builder:flatbuffers.Builder, damaged:boolean) {
-  builder.addFieldInt8(12, +damaged, +false);
+static addLogDamaged(builder:flatbuffers.Builder, logDamaged:boolean) {
+  builder.addFieldInt8(12, +logDamaged, +false);
 }
 
-static addBoot(builder:flatbuffers.Builder, boot:bigint) {
-  builder.addFieldInt64(13, boot, BigInt('0'));
+static addIncarnation(builder:flatbuffers.Builder, incarnation:bigint) {
+  builder.addFieldInt64(13, incarnation, BigInt('0'));
 }
 
 static addCluster(builder:flatbuffers.Builder, clusterOffset:flatbuffers.Offset) {
   builder.addFieldOffset(14, clusterOffset, 0);
 }
 
-static addKnownBoots(builder:flatbuffers.Builder, knownBootsOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(15, knownBootsOffset, 0);
+static addKnownIncarnations(builder:flatbuffers.Builder, knownIncarnationsOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(15, knownIncarnationsOffset, 0);
 }
 
-static addContinues(builder:flatbuffers.Builder, continues:bigint) {
-  builder.addFieldInt64(16, continues, BigInt('0'));
+static addConfirmedIncarnation(builder:flatbuffers.Builder, confirmedIncarnation:bigint) {
+  builder.addFieldInt64(16, confirmedIncarnation, BigInt('0'));
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -255,25 +255,25 @@ static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, foundersOffset:flatbuffers.Offset, replica:number, uid:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, blank:boolean, knownUid:bigint, frameBytesMax:number, term:bigint, damaged:boolean, boot:bigint, clusterOffset:flatbuffers.Offset, knownBootsOffset:flatbuffers.Offset, continues:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, uid:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownUid:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset):flatbuffers.Offset {
   Hello.startHello(builder);
   Hello.addVersion(builder, versionOffset);
   Hello.addLevelMax(builder, levelMax);
-  Hello.addFounders(builder, foundersOffset);
-  Hello.addReplica(builder, replica);
+  Hello.addBootstrapId(builder, bootstrapIdOffset);
+  Hello.addNode(builder, node);
   Hello.addUid(builder, uid);
   Hello.addTo(builder, to);
   Hello.addClientAddress(builder, clientAddressOffset);
   Hello.addPeerAddress(builder, peerAddressOffset);
-  Hello.addBlank(builder, blank);
+  Hello.addUninitialized(builder, uninitialized);
   Hello.addKnownUid(builder, knownUid);
   Hello.addFrameBytesMax(builder, frameBytesMax);
   Hello.addTerm(builder, term);
-  Hello.addDamaged(builder, damaged);
-  Hello.addBoot(builder, boot);
+  Hello.addLogDamaged(builder, logDamaged);
+  Hello.addIncarnation(builder, incarnation);
   Hello.addCluster(builder, clusterOffset);
-  Hello.addKnownBoots(builder, knownBootsOffset);
-  Hello.addContinues(builder, continues);
+  Hello.addKnownIncarnations(builder, knownIncarnationsOffset);
+  Hello.addConfirmedIncarnation(builder, confirmedIncarnation);
   Hello.addMembers(builder, membersOffset);
   Hello.addNextId(builder, nextId);
   Hello.addLabels(builder, labelsOffset);

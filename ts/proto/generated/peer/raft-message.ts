@@ -64,7 +64,7 @@ commit():bigint {
   return this.bb!.readUint64(this.bb_pos + 64);
 }
 
-truncatable():bigint {
+compactionLimit():bigint {
   return this.bb!.readUint64(this.bb_pos + 72);
 }
 
@@ -92,14 +92,14 @@ static sizeOf():number {
   return 112;
 }
 
-static createRaftMessage(builder:flatbuffers.Builder, type: number, flags: number, reserved: number, group: number, from: bigint, to: bigint, term: bigint, session: bigint, index: bigint, log_term: bigint, last: bigint, commit: bigint, truncatable: bigint, round: bigint, hint_index: bigint, hint_term: bigint, record_bytes: number, reserved2: number):flatbuffers.Offset {
+static createRaftMessage(builder:flatbuffers.Builder, type: number, flags: number, reserved: number, group: number, from: bigint, to: bigint, term: bigint, session: bigint, index: bigint, log_term: bigint, last: bigint, commit: bigint, compaction_limit: bigint, round: bigint, hint_index: bigint, hint_term: bigint, record_bytes: number, reserved2: number):flatbuffers.Offset {
   builder.prep(8, 112);
   builder.writeInt32(reserved2);
   builder.writeInt32(record_bytes);
   builder.writeInt64(BigInt(hint_term ?? 0));
   builder.writeInt64(BigInt(hint_index ?? 0));
   builder.writeInt64(BigInt(round ?? 0));
-  builder.writeInt64(BigInt(truncatable ?? 0));
+  builder.writeInt64(BigInt(compaction_limit ?? 0));
   builder.writeInt64(BigInt(commit ?? 0));
   builder.writeInt64(BigInt(last ?? 0));
   builder.writeInt64(BigInt(log_term ?? 0));

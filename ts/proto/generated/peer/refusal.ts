@@ -30,14 +30,14 @@ code():number {
   return offset ? this.bb!.readUint16(this.bb_pos + offset) : 0;
 }
 
-about():number {
+subjectNode():number {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-why():string|null
-why(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
-why(optionalEncoding?:any):string|Uint8Array|null {
+reason():string|null
+reason(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+reason(optionalEncoding?:any):string|Uint8Array|null {
   const offset = this.bb!.__offset(this.bb_pos, 8);
   return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
 }
@@ -50,12 +50,12 @@ static addCode(builder:flatbuffers.Builder, code:number) {
   builder.addFieldInt16(0, code, 0);
 }
 
-static addAbout(builder:flatbuffers.Builder, about:number) {
-  builder.addFieldInt32(1, about, 0);
+static addSubjectNode(builder:flatbuffers.Builder, subjectNode:number) {
+  builder.addFieldInt32(1, subjectNode, 0);
 }
 
-static addWhy(builder:flatbuffers.Builder, whyOffset:flatbuffers.Offset) {
-  builder.addFieldOffset(2, whyOffset, 0);
+static addReason(builder:flatbuffers.Builder, reasonOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(2, reasonOffset, 0);
 }
 
 static endRefusal(builder:flatbuffers.Builder):flatbuffers.Offset {
@@ -63,11 +63,11 @@ static endRefusal(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createRefusal(builder:flatbuffers.Builder, code:number, about:number, whyOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createRefusal(builder:flatbuffers.Builder, code:number, subjectNode:number, reasonOffset:flatbuffers.Offset):flatbuffers.Offset {
   Refusal.startRefusal(builder);
   Refusal.addCode(builder, code);
-  Refusal.addAbout(builder, about);
-  Refusal.addWhy(builder, whyOffset);
+  Refusal.addSubjectNode(builder, subjectNode);
+  Refusal.addReason(builder, reasonOffset);
   return Refusal.endRefusal(builder);
 }
 }

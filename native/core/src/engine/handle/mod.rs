@@ -15,7 +15,7 @@ use super::core::Core;
 use super::error::EngineError;
 use super::identity::Identity;
 use super::lock::write_error;
-use super::{Engine, GroupRecovery, apply, maintenance, reads, snapshots as making};
+use super::{Engine, GroupRecovery, apply, maintenance, reads, snapshots as snapshot_worker};
 use crate::store::StoreStatus;
 use crate::wal::WalStatus;
 
@@ -219,7 +219,7 @@ impl EngineHandle {
                 && (core.wal.step()
                     || apply::step(core)
                     || reads::step(core)
-                    || making::step(core)
+                    || snapshot_worker::step(core)
                     || maintenance::step(core)))
         })
     }

@@ -294,7 +294,7 @@ impl EngineHandle {
     /// Returns the group's key range and its approximate size on disk, or `None` if the group has
     /// no state on this node.
     pub fn descriptor(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
-        self.with_core(|core| Ok(core.store.place(group)))
+        self.with_core(|core| Ok(core.store.key_range_and_size(group)))
     }
 
     /// Returns the groups that splits have created since the previous call.

@@ -81,13 +81,13 @@ pub(super) fn begin(
         )));
     }
     match prepare(core, key, conf) {
-        Ok(installing) => {
+        Ok(task) => {
             // Cancel a snapshot that is being created, because it would be older than the installed
             // state.
             let create_task = worker
                 .tasks
                 .iter()
-                .position(|(task, _)| task.group() == group);
+                .position(|(other, _)| other.group() == group);
             if let Some((Task::Create(create_task), responder)) =
                 create_task.and_then(|at| worker.tasks.remove(at))
             {
@@ -98,7 +98,7 @@ pub(super) fn begin(
             }
             worker
                 .tasks
-                .push_back((Task::Install(Box::new(installing)), responder));
+                .push_back((Task::Install(Box::new(task)), responder));
         }
         Err(error) => responder.respond(Err(&error)),
     }
@@ -183,7 +183,7 @@ fn check_header(
 }
 
 /// Runs one step of the install, then requeues the task or responds.
-pub(super) fn outcome(
+pub(super) fn step(
     core: &Core,
     worker: &mut Worker,
     mut task: Box<InstallTask>,

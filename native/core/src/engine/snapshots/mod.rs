@@ -13,7 +13,7 @@
 //! log_base  restarts the log after an install or a split
 //! remove    removes a replica from this node
 //! ```
-//! A complete snapshot is `snapshots/<group>-<index>-<term>.snap`. The additional suffix `.made`
+//! A complete snapshot is `snapshots/<group>-<index>-<term>.snap`. The additional suffix `.tmp`
 //! marks a file that is being created, which is deleted at startup. `.part` marks one that is being
 //! received, which is kept. File names are built from numbers, never from text sent by a peer.
 
@@ -50,7 +50,7 @@ use crate::snapshot::{
 
 pub(super) const SNAPSHOT_DIR: &str = "snapshots";
 /// The file name suffixes of snapshots that are being created and received.
-const CREATING_SUFFIX: &str = ".made";
+const CREATING_SUFFIX: &str = ".tmp";
 const RECEIVING_SUFFIX: &str = ".part";
 
 /// A request to the snapshot thread.

@@ -63,7 +63,7 @@ pub(super) fn begin(
 }
 
 /// Runs one step of the removal, then requeues the task or responds.
-pub(super) fn outcome(
+pub(super) fn step(
     core: &Core,
     worker: &mut Worker,
     mut task: RemoveTask,

@@ -47,7 +47,7 @@ impl Task {
     pub(super) fn group(&self) -> u32 {
         match self {
             Task::Create(task) => task.group(),
-            Task::Install(installing) => installing.group(),
+            Task::Install(task) => task.group(),
             Task::Remove(task) => task.group,
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn run(core: &Core) {
     let mut backoff = BACKOFF_MIN;
     while !core.stopped() {
         let started = Instant::now();
-        match outcome(core) {
+        match step_once(core) {
             StepOutcome::Progress => {
                 backoff = BACKOFF_MIN;
                 sleep_unless_woken(core, started.elapsed().min(THROTTLE_MAX));
@@ -117,10 +117,13 @@ fn sleep_unless_woken(core: &Core, duration: Duration) {
 /// Handles one request or advances one task in stepped mode. Returns false if nothing can make
 /// progress.
 pub(crate) fn step(core: &Core) -> bool {
-    matches!(outcome(core), StepOutcome::Progress | StepOutcome::Wrote(_))
+    matches!(
+        step_once(core),
+        StepOutcome::Progress | StepOutcome::Wrote(_)
+    )
 }
 
-fn outcome(core: &Core) -> StepOutcome {
+fn step_once(core: &Core) -> StepOutcome {
     let worker = &mut *core.snapshots.worker.lock();
     // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
     // that a follower needs.
@@ -148,9 +151,9 @@ fn step_next_task(core: &Core, worker: &mut Worker) -> StepOutcome {
             break;
         };
         outcome = match task {
-            Task::Install(installing) => install::outcome(core, worker, installing, responder),
-            Task::Create(making) => create::step(core, worker, making, responder),
-            Task::Remove(task) => remove::outcome(core, worker, task, responder),
+            Task::Install(task) => install::step(core, worker, task, responder),
+            Task::Create(task) => create::step(core, worker, task, responder),
+            Task::Remove(task) => remove::step(core, worker, task, responder),
         };
         if !matches!(outcome, StepOutcome::RetryLater) {
             break;

@@ -67,7 +67,7 @@ impl TxnLocks {
         while let Some(command) = commands.next() {
             let with_parts =
                 std::iter::once(command).chain(commands.by_ref().take(command.parts.into()));
-            results.outcome(
+            results.push_outcome(
                 match with_parts.filter(|part| self.blocks_command(part)).count() {
                     0 => Outcome::DONE,
                     _ => Outcome::rejected(RETRY_LATER),
@@ -104,10 +104,10 @@ impl Executor<'_> {
         });
         let first_write = self.open_batch.overlay.writes().len();
         match rejection {
-            None => self.command(command, parts, revision)?,
+            None => self.execute_command(command, parts, revision)?,
             Some(rejected) => {
                 parts.take(command.parts.into()).for_each(drop);
-                self.result_builder.outcome(rejected);
+                self.result_builder.push_outcome(rejected);
             }
         }
         let writes = self.encode_writes_since(first_write);

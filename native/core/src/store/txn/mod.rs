@@ -59,7 +59,9 @@ impl Executor<'_> {
         };
         match result {
             Some((revision, bytes)) => self.result_builder.push_entry(Some((revision, &bytes))),
-            None => self.result_builder.outcome(Outcome::rejected(RETRY_LATER)),
+            None => self
+                .result_builder
+                .push_outcome(Outcome::rejected(RETRY_LATER)),
         }
         Ok(())
     }
