@@ -75,7 +75,7 @@ function requestCases(): BenchCase[] {
   const write = encodePuts(new CommandBuffer(), sampleKeys(COUNT), VALUE);
   const keys = new ReadKeyBuffer();
   for (const key of sampleKeys(COUNT)) keys.add(key);
-  const read = keys.frame(CONSISTENCY.linearizable, 0, 0);
+  const read = keys.encodeFrame(CONSISTENCY.linearizable, 0, 0);
   stampRequest(read, FRAME.read, 1, 5_000);
   const callWrite = (): number => readFrameHeader(write).request + decodeBatchSummary(frameBody(write)).headerCount;
   const callRead = (): number => readFrameHeader(read).request + decodeReadSummary(frameBody(read)).keyCount;
@@ -114,7 +114,7 @@ function extractResultBatch(results: Uint8Array): Uint8Array {
 function readAll(driver: StorageDriver): Uint8Array {
   const keys = new ReadKeyBuffer();
   for (const key of sampleKeys(COUNT)) keys.add(key);
-  const body = frameBody(keys.frame(CONSISTENCY.stale, 0, 0));
+  const body = frameBody(keys.encodeFrame(CONSISTENCY.stale, 0, 0));
   const request = new Uint8Array(BATCH_HEADER_BYTES + Math.ceil(body.length / 8) * 8);
   new DataView(request.buffer).setUint32(0, body.length, true);
   request.set(body, BATCH_HEADER_BYTES);

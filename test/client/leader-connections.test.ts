@@ -61,7 +61,7 @@ async function connected() {
   });
   await clock.advance(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
-    transport.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().frame(0, 0, 0))));
+    transport.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().encodeFrame(0, 0, 0))));
     return sent.splice(0);
   };
   const respond = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);

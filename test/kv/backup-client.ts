@@ -29,7 +29,7 @@ export async function sendRequest(
 }
 
 interface BackupPartRequest {
-  readonly backup: number;
+  readonly backupId: number;
   readonly chunkIndex: number;
   readonly node?: number;
 }
@@ -59,7 +59,7 @@ export async function backup(
 ): Promise<Buffer | string> {
   const parts: Buffer[] = [];
   for (let partIndex = 0; ; partIndex++) {
-    const bytes = await part(sim, nodeId, { backup: id, chunkIndex: partIndex });
+    const bytes = await part(sim, nodeId, { backupId: id, chunkIndex: partIndex });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
       partIndex -= 1; // Retry the same part.
       continue;

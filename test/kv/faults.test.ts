@@ -183,9 +183,9 @@ test('a local disk failure found while handling a peer message fails the node, n
     storage.failure() !== undefined && multiRaft.failure === null,
     'the node must not have noticed the failure yet',
   );
-  const { term } = multiRaft.metaGroup.raft;
+  const { term } = multiRaft.metaReplica.raft;
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
-  const frame = encodeSnapshotOffer({ ...snapshotInfo, transfer: 1, index: 1_000, chunks: 3, bytes: 3_000 });
+  const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, chunkCount: 3, bytes: 3_000 });
   follower.peerEvents?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(follower.failure);
 });

@@ -25,7 +25,7 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce again');
   const shardLeader =
     sim.ids.find(
-      (id) => sim.node(id).multiRaft?.replicas.find((replica) => replica.id === 3)?.raft.role === 'leader',
+      (id) => sim.node(id).multiRaft?.replicas.find((replica) => replica.groupId === 3)?.raft.role === 'leader',
     ) ?? 0;
   await sim.crash(shardLeader);
   const [other = 0] = sim.ids.filter((id) => id !== shardLeader);

@@ -120,7 +120,7 @@ test('a backup that times out on a shard without a quorum names the shard in its
     const response = await sendRequest(
       sim,
       backupNode,
-      encodeBackupRequest({ backup: 1, node: 0, chunkIndex: partIndex }),
+      encodeBackupRequest({ backupId: 1, node: 0, chunkIndex: partIndex }),
     );
     if (response[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(response));

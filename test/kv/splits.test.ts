@@ -102,7 +102,7 @@ test('a client with a route from before the first split gets a wrong-shard error
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
   await runUntilAsync(
     sim,
-    () => sim.node(id).multiRaft?.metaGroup.raft.leader === 0,
+    () => sim.node(id).multiRaft?.metaReplica.raft.leader === 0,
     'the meta group to lose its leader',
   );
   const session = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));

@@ -156,7 +156,7 @@ for (let seed = 621; seed < 627; seed++) {
         for (const id of sim.ids) {
           const { multiRaft, build } = sim.node(id);
           if (multiRaft !== null)
-            assert.ok(multiRaft.metaGroup.level.number <= highestLevel(build.levels).number, `node ${id}`);
+            assert.ok(multiRaft.metaReplica.level.number <= highestLevel(build.levels).number, `node ${id}`);
         }
       }
     };

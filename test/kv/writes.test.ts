@@ -69,7 +69,7 @@ function setUp(): {
       slab: new Slab(new BufferPool()),
       start: 0,
       end: 8,
-      commands: 1,
+      commandCount: 1,
       waiters: [waiter],
     });
   };

@@ -56,7 +56,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
-  const init = { id: 1, recovery, membership };
+  const init = { groupId: 1, recovery, membership };
   const replica = new Replica(context as unknown as NodeContext<never>, init as unknown as ReplicaInit);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
     replica.raft.tick();

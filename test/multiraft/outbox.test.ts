@@ -50,7 +50,7 @@ class Fixture {
   }
 
   readonly source: AppendSource = {
-    id: 1,
+    groupId: 1,
     epoch: 3,
     mayStillSend: (_: Append, epoch: number) => this.mayStillSend && epoch === 3,
     isAcknowledged: ({ last }: Append) => last <= this.ackedIndex,

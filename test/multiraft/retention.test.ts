@@ -30,10 +30,10 @@ function compactionIndexFor(
     raft,
     total: { groupCount: 1, bytes: 1_000, entries: 100 },
     limits,
-    flushed: 100,
+    flushedIndex: 100,
     retainAfterIndex: Number.POSITIVE_INFINITY,
     logLimitFactor: 2,
-    requested: false,
+    isRequested: false,
     ...rest,
   });
 }
@@ -61,16 +61,17 @@ test('above the byte or entry limit, only the trailing part of the log is retain
 
 test('without a limit, the log is retained for the slowest member unless compaction is requested', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: -1 }), 20);
-  assert.equal(compactionIndexFor({ maxLogBytes: -1, requested: true }), 70);
+  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true }), 70);
 });
 
 test("the log is never compacted past the store's flushed index", () => {
-  for (const requested of [false, true]) assert.equal(compactionIndexFor({ maxLogBytes: 0, requested, flushed: 7 }), 7);
+  for (const isRequested of [false, true])
+    assert.equal(compactionIndexFor({ maxLogBytes: 0, isRequested, flushedIndex: 7 }), 7);
 });
 
 test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
   assert.equal(compactionIndexFor({ maxLogBytes: 999, retainAfterIndex: 50 }), 50);
-  assert.equal(compactionIndexFor({ maxLogBytes: -1, requested: true, retainAfterIndex: 50 }), 50);
+  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true, retainAfterIndex: 50 }), 50);
   assert.equal(compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50 }), 76);
   assert.equal(
     compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50, logLimitFactor: 4 }),

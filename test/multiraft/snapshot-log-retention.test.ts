@@ -42,10 +42,10 @@ function snapshotsToCatchUp(
       raft: raftState,
       total,
       limits,
-      flushed: lastIndex,
+      flushedIndex: lastIndex,
       retainAfterIndex,
       logLimitFactor,
-      requested: false,
+      isRequested: false,
     });
     log.first = Math.max(log.first, to + 1);
   };

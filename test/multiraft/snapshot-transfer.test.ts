@@ -267,7 +267,16 @@ describe('snapshot receiver', () => {
   test("offers and chunks are rejected unless they belong to a transfer of the current term's leader", () => {
     const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100), {}, [2, 3]);
     const receiver = harness.receivers.get(2) as SnapshotReceiver;
-    const offer = { transfer: 1, group: 1, term: 5, index: 40, logTerm: 4, id: 'ab'.repeat(16), chunks: 6, bytes: 600 };
+    const offer = {
+      transferId: 1,
+      group: 1,
+      term: 5,
+      index: 40,
+      logTerm: 4,
+      id: 'ab'.repeat(16),
+      chunkCount: 6,
+      bytes: 600,
+    };
     receiver.onOffer(3, offer);
     receiver.onOffer(1, { ...offer, term: 4 });
     const errorCodes = harness.inFlight.map((sent) => decodeSnapshotAck(sent.head).rejection.split(':')[0]);
@@ -275,8 +284,8 @@ describe('snapshot receiver', () => {
     harness.inFlight.length = 0;
     harness.requestSnapshotFor(2);
     harness.run(3);
-    receiver.onChunk(3, { group: 1, transfer: 1, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong sender.
-    receiver.onChunk(1, { group: 1, transfer: 99, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong transfer id.
+    receiver.onChunk(3, { group: 1, transferId: 1, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong sender.
+    receiver.onChunk(1, { group: 1, transferId: 99, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong transfer id.
     assert.equal(harness.traffic.receivedBytes, 100);
   });
 

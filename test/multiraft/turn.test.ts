@@ -28,7 +28,10 @@ test('the batches of one turn are padded and joined into one record, up to the e
   proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
   const [record, extra] = proposals.drain();
   assert.equal(extra, undefined);
-  assert.deepEqual([record?.start, record?.end, record?.commands, record?.waiters], [0, 56 + 16 + 24, 5, ['a', 'b']]);
+  assert.deepEqual(
+    [record?.start, record?.end, record?.commandCount, record?.waiters],
+    [0, 56 + 16 + 24, 5, ['a', 'b']],
+  );
   const payload = Buffer.from(record?.slab.bytes.subarray(56, record.end) ?? []);
   assert.equal(payload.toString('latin1'), '\x03\0\0\0\0\0\0\0abc\0\0\0\0\0\x09\0\0\0\0\0\0\0defghijkl\0\0\0\0\0\0\0');
   proposals.clear();

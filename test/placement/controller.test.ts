@@ -35,9 +35,9 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
   const controller = new PlacementController({
     shardMap,
     systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
-    metaGroup: 1,
+    metaGroupId: 1,
     shardsPerNodeMax: 100,
-    conf: () => initialConf([1, 2, 3]),
+    metaGroupConf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
     isLeader: () => true,
     nodes: () => nodes,

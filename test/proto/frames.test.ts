@@ -155,7 +155,7 @@ test('a read batch from the hand-written encoder is read correctly by the genera
       (keys, consistency, flags, minRevision) => {
         const scratch = new ReadKeyBuffer();
         for (const key of keys) scratch.add(key);
-        const frame = scratch.frame(consistency, flags, minRevision);
+        const frame = scratch.encodeFrame(consistency, flags, minRevision);
         assert.equal(frame.length, scratch.frameBytes);
         const body = frameBody(frame);
         const batch = ReadBatch.getRootAsReadBatch(new ByteBuffer(body));

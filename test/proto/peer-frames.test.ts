@@ -122,7 +122,7 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
     }),
   );
   const forward = Forward.getRootAsForward(
-    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { request: 2 ** 52 + 7, deadlineMs: 9 }, EMPTY))),
+    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { requestId: 2 ** 52 + 7, deadlineMs: 9 }, EMPTY))),
   );
   assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
 });
@@ -224,7 +224,7 @@ test('a peer rejection decodes to the encoded values', () => {
 
 test('flipping any single bit of a forwarded request frame is detected', () => {
   const tail = Buffer.from('PUT key value');
-  const frame = encodeForward(PEER_FRAME.forwardRequest, { request: 7, deadlineMs: 9 }, tail);
+  const frame = encodeForward(PEER_FRAME.forwardRequest, { requestId: 7, deadlineMs: 9 }, tail);
   stampPeerFrameSequence(frame, 3);
   const wire = Buffer.concat([frame, tail]);
   for (let bit = 0; bit < wire.length * 8; bit++) {

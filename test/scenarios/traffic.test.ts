@@ -2,7 +2,7 @@
 // equals two messages: a request and a response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { BATCH_BYTES_EMPTY, COMMAND_HEADER_BYTES } from '../../ts/proto/command-batch.js';
+import { COMMAND_HEADER_BYTES, EMPTY_BATCH_BYTES } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../ts/proto/peer-frames.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
@@ -15,7 +15,7 @@ const MESSAGES_PER_ROUND = 2 * FOLLOWERS; // One request to each follower, and i
 const HEARTBEAT_MS = 100;
 const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // A frame with one message.
 // 64 allows for the key and padding.
-const RECORD_BYTES = RECORD_HEADER_BYTES + BATCH_BYTES_EMPTY + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
+const RECORD_BYTES = RECORD_HEADER_BYTES + EMPTY_BATCH_BYTES + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
 
 /** Returns the maximum number of heartbeats and heartbeat responses in `ms` milliseconds. */
 const heartbeatMessages = (ms: number): number => MESSAGES_PER_ROUND * (Math.floor(ms / HEARTBEAT_MS) + 1);

@@ -10,10 +10,10 @@ const failOnDisconnect = (): void => assert.fail('no client should be disconnect
 test('a client with no unread responses keeps send capacity when other clients stop reading', () => {
   const memory = new ResponseMemory(4 * MiB, new VirtualClock());
   assert.equal(memory.sendCapacityFor(0), 'any');
-  memory.set({}, 3 * MiB, failOnDisconnect);
+  memory.setUnreadBytes({}, 3 * MiB, failOnDisconnect);
   assert.deepEqual([memory.sendCapacityFor(0), memory.sendCapacityFor(MiB)], ['any', 'none']);
-  memory.set({}, 3 * MiB, failOnDisconnect);
+  memory.setUnreadBytes({}, 3 * MiB, failOnDisconnect);
   assert.deepEqual([memory.sendCapacityFor(0), memory.sendCapacityFor(64 * KiB)], ['small', 'none']);
-  for (let n = 0; n < 64; n += 1) memory.set({}, KiB, failOnDisconnect);
+  for (let n = 0; n < 64; n += 1) memory.setUnreadBytes({}, KiB, failOnDisconnect);
   assert.equal(memory.sendCapacityFor(0), 'none', 'many connections with few unread bytes each must also be limited');
 });

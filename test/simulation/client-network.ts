@@ -44,7 +44,7 @@ export class ClientNetwork {
   readonly #listeners = new WeakMap<ProcessClock, SimulatedListeners>();
   readonly #httpNetwork: HttpNetwork = {
     serve: (node, request, response) => this.listenersOf(node).request(request, response),
-    traceBytes: (from, to, bytes) => this.options.trace.bytes(from, to, bytes),
+    traceBytes: (from, to, bytes) => this.options.trace.recordFrame(from, to, bytes),
     unregister: (connection) => this.unregister(connection),
     onPromiseSettled: () => this.options.onPromiseSettled(),
   };
@@ -181,7 +181,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
       if (header.session !== 0) this.#network.lastBatch = header;
     }
     this.toServer(() => {
-      this.#network.options.trace.bytes(-this.client, this.node.id, frame);
+      this.#network.options.trace.recordFrame(-this.client, this.node.id, frame);
       this.#serverEnd?.onFrame(frame);
     });
   }
@@ -216,7 +216,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   sendToClient(frame: Uint8Array, onDelivered: () => void): void {
     this.#network.options.checker.onResponse(this, frame);
     this.toClient(() => {
-      this.#network.options.trace.bytes(this.node.id, -this.client, frame);
+      this.#network.options.trace.recordFrame(this.node.id, -this.client, frame);
       onDelivered();
       this.#events.onMessage(frame, true);
     });

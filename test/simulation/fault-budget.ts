@@ -97,7 +97,9 @@ export class FaultBudget {
    * whose disk still exists is down or has applied nothing.
    */
   #stableConfOf({ group, replicas }: GroupChecker): Configuration | null {
-    const running = replicas.filter(({ node: { multiRaft } }) => multiRaft?.replicas.some(({ id }) => id === group));
+    const running = replicas.filter(({ node: { multiRaft } }) =>
+      multiRaft?.replicas.some(({ groupId }) => groupId === group),
+    );
     const rafts = running.flatMap(({ raft }) => raft ?? []);
     const conf = rafts.find(({ role }) => role === 'leader')?.conf;
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;

@@ -54,7 +54,7 @@ export class SimulatedListeners {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotent: new IdempotentWriter(observed, random, clock),
+      idempotentWriter: new IdempotentWriter(observed, random, clock),
       status: () => service.clusterStatus(),
       trend: () => [],
       metrics: async () => ({ type: 'text/plain', text: '' }),

@@ -222,7 +222,7 @@ export class LivenessPhase {
     if (leader === 0) return false;
     const last = cluster.node(leader).raft?.lastIndex ?? 0;
     return this.#healthyMembers.every(
-      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.metaGroup.applier.applied === last,
+      ({ multiRaft, raft }) => raft?.commit === last && multiRaft?.metaReplica.applier.applied === last,
     );
   }
 }

@@ -127,7 +127,7 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   get raft(): RaftNode | null {
-    return this.multiRaft?.metaGroup.raft ?? null;
+    return this.multiRaft?.metaReplica.raft ?? null;
   }
 
   get running(): boolean {
@@ -201,7 +201,7 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   #wakeDisk(): void {
-    this.#storageDriver?.work();
+    this.#storageDriver?.runPendingSteps();
   }
 
   resume(): void {

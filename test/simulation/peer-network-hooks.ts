@@ -41,7 +41,7 @@ export function installPeerNetworkHooks(
       checker().fail('IntactFrameAccepted', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {
-    trace.bytes(from, to, frame);
+    trace.recordFrame(from, to, frame);
     if (trace.write === null || !isRaftFrame(frame)) return;
     for (const { group, message } of decodeRaftMessages(frame)) {
       trace.log(`${from} > ${to} group ${group} ${JSON.stringify(message)}`);

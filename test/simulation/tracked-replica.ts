@@ -41,10 +41,10 @@ export class TrackedReplica {
   get driver(): Replica<PendingRequest> | null {
     const { multiRaft } = this.node;
     if (multiRaft === null || this.isRemoved) return null;
-    if (this.group === META_GROUP) return multiRaft.metaGroup;
+    if (this.group === META_GROUP) return multiRaft.metaReplica;
     if (this.#multiRaft !== multiRaft) this.#driver = null;
     this.#multiRaft = multiRaft;
-    this.#driver ??= multiRaft.replicas.find(({ id }) => id === this.group) ?? null;
+    this.#driver ??= multiRaft.replicas.find(({ groupId }) => groupId === this.group) ?? null;
     return this.#driver;
   }
 

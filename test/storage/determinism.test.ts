@@ -37,7 +37,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
   while (pattern.length < 10_000) {
     const scratch = new ReadKeyBuffer();
     scratch.add(`k${Math.floor(random() * KEYS)}`);
-    const read = encodePart(1, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+    const read = encodePart(1, scratch.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
     storage.stateMachine.read(1, read, 0, read.length, out, 0);
     pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
     runUntilIdle();

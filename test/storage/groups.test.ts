@@ -38,7 +38,7 @@ async function split(fixture: StorageDriver, splitRecord: Split): Promise<void> 
 async function readErrorCode(fixture: StorageDriver, group: number, key: string): Promise<string | undefined> {
   const scratch = new ReadKeyBuffer();
   scratch.add(key);
-  const frame = encodePart(3, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+  const frame = encodePart(3, scratch.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
   const out = new Uint8Array(4096);
   fixture.storage.stateMachine.read(group, frame, 0, frame.length, out, 0);
   if (new DataView(out.buffer).getUint32(0, true) > 0) return undefined;

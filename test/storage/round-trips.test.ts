@@ -24,7 +24,7 @@ const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 function readBatch(...keys: string[]): Uint8Array {
   const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
-  return scratch.frame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
+  return scratch.encodeFrame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
 }
 
 test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {

@@ -4,14 +4,14 @@ import { test } from 'node:test';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
-import { type LocalView, validateHello } from '../../ts/transport/handshake.js';
+import { type LocalIdentity, validateHello } from '../../ts/transport/handshake.js';
 import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
 const LEVEL = BUILD.levels[0];
 
-function localView(overrides: Partial<LocalView>): LocalView {
+function localView(overrides: Partial<LocalIdentity>): LocalIdentity {
   const memberUid = (id: number) => (id === 1 ? 'new' : undefined);
   return {
     bootstrapId: 'f',

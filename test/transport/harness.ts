@@ -167,7 +167,7 @@ export function createTestNode(
   const unreachablePeers = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));
   const clock = systemClock({ keepAlive: true });
   const options = { id, listen, peers: unreachablePeers, clock, random: () => 0.5, logger, queueBytesMax };
-  return { network: new TcpNetwork({ ...options, keepAlive: true, pingMs: 50 }), handler, logger };
+  return { network: new TcpNetwork({ ...options, keepAlive: true, watchdogIntervalMs: 50 }), handler, logger };
 }
 
 /** Starts all nodes, and gives each one the addresses of the others. */

@@ -18,8 +18,8 @@ import {
   uidOf,
 } from './harness.js';
 
-const forwardFrame = (request: number, tail: string): Uint8Array =>
-  encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs: 1 }, Buffer.from(tail));
+const forwardFrame = (requestId: number, tail: string): Uint8Array =>
+  encodeForward(PEER_FRAME.forwardRequest, { requestId, deadlineMs: 1 }, Buffer.from(tail));
 
 test('two nodes connect, exchange hellos, and deliver frames in order in both directions', async () => {
   const [a, b] = [createTestNode(1), createTestNode(2)];
@@ -72,7 +72,9 @@ test('frames of every size up to the limit arrive intact', async () => {
   const sizes = [0, 1, 100, 65_519, 65_520, 262_144, 300_000, 1_500_000, 15_000_000, 10];
   for (const size of sizes) {
     const tail = Buffer.alloc(size, 'x');
-    assert.ok(a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: 1, deadlineMs: 1 }, tail), [tail]));
+    assert.ok(
+      a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { requestId: 1, deadlineMs: 1 }, tail), [tail]),
+    );
     a.network.flush();
   }
   await b.handler.waitFor((n) => n.kind === 'frame' && (n.value as { tail: string }).tail.length === 10);
@@ -220,7 +222,7 @@ test('if a peer stops reading, its queue stays within the limit and further fram
   let accepted = 0;
   let peakQueuedBytes = 0;
   for (let i = 0; i < 2_000; i++) {
-    if (a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: i, deadlineMs: 1 }, tail), [tail]))
+    if (a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { requestId: i, deadlineMs: 1 }, tail), [tail]))
       accepted++;
     a.network.flush();
     peakQueuedBytes = Math.max(peakQueuedBytes, a.network.counters().find((c) => c.id === 2)?.queuedBytes ?? 0);

@@ -151,7 +151,7 @@ test('a connection that delivers a frame too slowly is closed, even though bytes
     connections++;
     const tail = Buffer.alloc(10_000);
     socket.once('data', () => {
-      const head = encodeForward(PEER_FRAME.forwardRequest, { request: 1, deadlineMs: 1 }, tail);
+      const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: 1, deadlineMs: 1 }, tail);
       socket.write(toWireBytes(encodePeerHello(new RecordingHandler(2).hello(1)), head));
       const trickleTimer = setInterval(() => socket.write(tail.subarray(0, 1)), 10);
       socket.on('close', () => clearInterval(trickleTimer));

@@ -29,7 +29,7 @@ export class KeyvEraft extends EventEmitter {
   readonly opts = { dialect: 'etcd', url: '' };
   /** The namespace, which Keyv sets. */
   namespace?: string;
-  readonly #connection: LazyStore<'utf8', 'utf8'>;
+  readonly #lazyStore: LazyStore<'utf8', 'utf8'>;
   readonly #prefix: string;
 
   /**
@@ -38,7 +38,7 @@ export class KeyvEraft extends EventEmitter {
    */
   constructor(source: Source, { prefix = 'keyv:' }: KeyvEraftOptions = {}) {
     super();
-    this.#connection = new LazyStore(source, 'utf8', 'utf8');
+    this.#lazyStore = new LazyStore(source, 'utf8', 'utf8');
     this.#prefix = prefix;
   }
 
@@ -105,7 +105,7 @@ export class KeyvEraft extends EventEmitter {
   /** Deletes all keys in the adapter's namespace. Not atomic. */
   async clear(): Promise<void> {
     const prefix = this.#namespacePrefix();
-    await deleteAll(await this.#connection.open(), { prefix });
+    await deleteAll(await this.#lazyStore.open(), { prefix });
   }
 
   /**
@@ -115,13 +115,13 @@ export class KeyvEraft extends EventEmitter {
    */
   async *iterator<Value = string>(namespace?: string): AsyncGenerator<[string, Awaited<Value>], void> {
     const prefix = this.#namespacePrefix(namespace);
-    for await (const { key, value } of (await this.#connection.open()).scan({ prefix }))
+    for await (const { key, value } of (await this.#lazyStore.open()).scan({ prefix }))
       yield [key.slice(prefix.length), value as Awaited<Value>];
   }
 
   /** Closes the store if the adapter opened it through a function. A store that was passed in directly stays open. */
   async disconnect(): Promise<void> {
-    await this.#connection.close();
+    await this.#lazyStore.close();
   }
 
   /**
@@ -134,7 +134,7 @@ export class KeyvEraft extends EventEmitter {
     call: (kv: KeyValue<string, string>, keyPrefix: string, item: T) => Promise<R>,
   ): Promise<R[]> {
     const keyPrefix = this.#namespacePrefix();
-    const kv = await this.#connection.open();
+    const kv = await this.#lazyStore.open();
     return await runAll(items, (item) => call(kv, keyPrefix, item));
   }
 

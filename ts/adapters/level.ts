@@ -46,7 +46,7 @@ const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
  * await db.put('user/1', { name: 'Ada' });
  */
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
-  readonly #connection: LazyStore<'bytes', 'bytes'>;
+  readonly #lazyStore: LazyStore<'bytes', 'bytes'>;
   readonly #prefix: Uint8Array;
   /**
    * Set by `_open`, which Level calls before any other method. It is not a promise, because calls must reach the store
@@ -62,19 +62,19 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    */
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
     assertBytes(prefix, 'prefix');
-    const connection = new LazyStore(source, 'bytes', 'bytes');
+    const lazyStore = new LazyStore(source, 'bytes', 'bytes');
     super(MANIFEST, options);
-    this.#connection = connection;
+    this.#lazyStore = lazyStore;
     this.#prefix = copyBytes(prefix);
   }
 
   protected async _open(): Promise<void> {
-    this.#kv = await this.#connection.open();
+    this.#kv = await this.#lazyStore.open();
   }
 
   protected async _close(): Promise<void> {
     await Promise.allSettled(this.#inFlight.promises);
-    await this.#connection.close();
+    await this.#lazyStore.close();
   }
 
   protected async _get(key: Uint8Array): Promise<Buffer | undefined> {
@@ -128,7 +128,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected _iterator(options: IteratorOptions): object {
-    return new LevelIterator(this, options, this.#connection.open(), this.#prefix);
+    return new LevelIterator(this, options, this.#lazyStore.open(), this.#prefix);
   }
 
   #prefixed(key: Uint8Array): Uint8Array {

@@ -34,35 +34,35 @@ export interface EraftDriverOptions {
 export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDriverOptions> {
   const { store, prefix = 'unstorage:', ttl = 0, onWatchError = (error) => process.emitWarning(error) } = options;
   if (store === undefined) throw new TypeError('the store option is required: eraftDriver({ store })');
-  const connection = new LazyStore(store, 'utf8', 'bytes');
+  const lazyStore = new LazyStore(store, 'utf8', 'bytes');
   const watches = new Set<Unwatch>();
   const get = async (key: string): Promise<Buffer | null> => {
-    const value = await (await connection.open()).get(prefix + key);
+    const value = await (await lazyStore.open()).get(prefix + key);
     return value === undefined ? null : Buffer.from(value.buffer, value.byteOffset, value.length);
   };
   const set = async (key: string, value: Bytes | ArrayBuffer, itemOptions?: TransactionOptions): Promise<void> => {
     const bytes = value instanceof ArrayBuffer ? new Uint8Array(value) : value;
-    await putWithTtl(await connection.open(), prefix + key, bytes, 1_000 * (itemOptions?.ttl ?? ttl));
+    await putWithTtl(await lazyStore.open(), prefix + key, bytes, 1_000 * (itemOptions?.ttl ?? ttl));
   };
   return {
     name: 'eraft',
     options,
     flags: { ttl: true },
-    hasItem: async (key) => (await connection.open()).has(prefix + key),
+    hasItem: async (key) => (await lazyStore.open()).has(prefix + key),
     getItem: async (key) => (await get(key))?.toString() ?? null,
     getItemRaw: get,
     setItem: set,
     setItemRaw: set,
     async removeItem(key) {
-      await (await connection.open()).delete(prefix + key);
+      await (await lazyStore.open()).delete(prefix + key);
     },
     async getKeys(base = '') {
       const keys: string[] = [];
-      for await (const { key } of (await connection.open()).scan({ prefix: prefix + base, keysOnly: true }))
+      for await (const { key } of (await lazyStore.open()).scan({ prefix: prefix + base, keysOnly: true }))
         keys.push(key.slice(prefix.length));
       return keys;
     },
-    clear: async (base = '') => deleteAll(await connection.open(), { prefix: prefix + base }),
+    clear: async (base = '') => deleteAll(await lazyStore.open(), { prefix: prefix + base }),
     async watch(callback) {
       const controller = new AbortController();
       const unwatch = (): void => {
@@ -70,12 +70,12 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
         controller.abort();
       };
       watches.add(unwatch);
-      await startWatch(await connection.open(), { prefix, signal: controller.signal }, callback, onWatchError);
+      await startWatch(await lazyStore.open(), { prefix, signal: controller.signal }, callback, onWatchError);
       return unwatch;
     },
     async dispose() {
       for (const unwatch of watches) await unwatch();
-      await connection.close();
+      await lazyStore.close();
     },
   };
 }
@@ -86,28 +86,28 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
  */
 function startWatch(
   kv: KeyValue<string, unknown>,
-  range: { prefix: string; signal: AbortSignal },
+  watchOptions: { prefix: string; signal: AbortSignal },
   callback: WatchCallback,
   onError: (error: Error) => void,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
     let hasStarted = false;
     const run = async (): Promise<void> => {
-      for await (const { changes } of kv.watch(range).batches()) {
+      for await (const { changes } of kv.watch(watchOptions).batches()) {
         hasStarted = true;
         resolve();
         for (const change of changes) {
           if (!('key' in change)) continue;
           // In a microtask, an exception from the listener becomes an uncaught exception and does not end the watch.
           queueMicrotask(() =>
-            callback(change.type === 'put' ? 'update' : 'remove', change.key.slice(range.prefix.length)),
+            callback(change.type === 'put' ? 'update' : 'remove', change.key.slice(watchOptions.prefix.length)),
           );
         }
       }
     };
     const handleError = (error: Error): void => {
       if (!hasStarted) reject(error);
-      if (!hasStarted || range.signal.aborted) return;
+      if (!hasStarted || watchOptions.signal.aborted) return;
       if (!isTransientError(error)) onError(error);
       if (isHistoryLost(error) || isTransientError(error)) run().catch(handleError);
     };

@@ -95,7 +95,7 @@ export class Channel implements TransportEvents {
     group: number,
     timeoutMs: number,
     handler: ResponseHandler,
-    neighbour = 0,
+    neighbor = 0,
   ): void {
     do {
       this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
@@ -104,7 +104,7 @@ export class Channel implements TransportEvents {
     const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
     const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), REQUEST_ID_MAX));
     writeFrameHeader(frame, 0, kind, group, this.#lastRequestId, headerTimeoutMs);
-    stampNeighbor(frame, neighbour);
+    stampNeighbor(frame, neighbor);
     this.#handlers.add(this.#lastRequestId, handler);
     this.#transport.send(frame);
   }
@@ -140,9 +140,9 @@ export class Channel implements TransportEvents {
     for (const [, handler] of unanswered) handler.onLost(reason);
   }
 
-  onRequestsLost(requests: readonly number[], reason: EraftError): void {
-    if (requests.length === 0) return;
-    for (const request of requests) this.#handlers.remove(request)?.onLost(reason);
+  onRequestsLost(requestIds: readonly number[], reason: EraftError): void {
+    if (requestIds.length === 0) return;
+    for (const requestId of requestIds) this.#handlers.remove(requestId)?.onLost(reason);
     if (this.#isUp) for (const listener of this.#listeners) listener.onUp();
   }
 
@@ -169,7 +169,7 @@ export class Channel implements TransportEvents {
   }
 
   #dispatch(frame: Uint8Array): void {
-    const { kind, group, request } = readFrameHeader(frame);
+    const { kind, group, request: requestId } = readFrameHeader(frame);
     if (kind === FRAME.leader) {
       const leader = decodeLeader(frameBody(frame));
       if (group !== META_GROUP) {
@@ -182,12 +182,12 @@ export class Channel implements TransportEvents {
       else this.#transport.followLeader(leader);
       return;
     }
-    const handler = this.#handlers.get(request);
+    const handler = this.#handlers.get(requestId);
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
       // Request id 0 marks an error of the whole connection.
-      if (request === 0) throw error;
-      this.#handlers.remove(request);
+      if (requestId === 0) throw error;
+      this.#handlers.remove(requestId);
       handler?.onRejected(error);
       if (error.leader === undefined) return;
       if (group === META_GROUP) this.#transport.followLeader(error.leader);
@@ -201,7 +201,7 @@ export class Channel implements TransportEvents {
       }
       // If this throws, the handler is still registered, so `onDown` reports the request as lost.
       handler.onResponse(frameBody(frame));
-      this.#handlers.remove(request);
+      this.#handlers.remove(requestId);
     }
   }
 }

@@ -41,9 +41,9 @@ export interface TransportEvents {
   /**
    * The given requests will receive no response, and may or may not have reached the node. The transport is still up.
    */
-  onRequestsLost(requests: readonly number[], reason: EraftError): void;
+  onRequestsLost(requestIds: readonly number[], reason: EraftError): void;
   /** Delivers one complete frame, which is valid only during the call. */
-  onFrame(bytes: Uint8Array): void;
+  onFrame(frame: Uint8Array): void;
   /**
    * The transport is down because its credentials were rejected. Pending calls reject with `reason`; the transport
    * keeps retrying.

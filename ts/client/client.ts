@@ -100,7 +100,7 @@ export class Client extends KeyValueClient {
   ) {
     super({
       transport,
-      source: 'Client',
+      traceSource: 'Client',
       timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
       queueCommandsMax: options.queueCommandsMax ?? CLIENT_DEFAULTS.queueCommandsMax,
       queueBytesMax: options.queueBytesMax ?? CLIENT_DEFAULTS.queueBytesMax,

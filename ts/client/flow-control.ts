@@ -7,12 +7,12 @@ export class InflightLimiter {
   frames = 0;
   bytes = 0;
   readonly #framesMax: () => number;
-  readonly #isShared: () => boolean;
+  readonly #hasSeveralGroups: () => boolean;
 
   /** @param hasSeveralGroups - Returns true if more than one group may be sending. */
-  constructor(framesMax: () => number, isShared: () => boolean) {
+  constructor(framesMax: () => number, hasSeveralGroups: () => boolean) {
     this.#framesMax = framesMax;
-    this.#isShared = isShared;
+    this.#hasSeveralGroups = hasSeveralGroups;
   }
 
   get isFull(): boolean {
@@ -28,7 +28,7 @@ export class InflightLimiter {
   canSend(frames: number, bytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
     const bytesLeft = INFLIGHT_BYTES_MAX - this.bytes;
-    return this.#isShared() ? frames < framesLeft && bytes < bytesLeft : framesLeft > 0 && bytesLeft > 0;
+    return this.#hasSeveralGroups() ? frames < framesLeft && bytes < bytesLeft : framesLeft > 0 && bytesLeft > 0;
   }
 }
 

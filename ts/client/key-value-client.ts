@@ -27,7 +27,7 @@ export interface KeyValueClientOptions {
   /** Reads synchronously from the memory of a node in this process. Absent for a network client. */
   readonly readCached?: ReadCached;
   /** The class name that is reported in trace events. Default: calls are not traced. */
-  readonly source?: TraceSource;
+  readonly traceSource?: TraceSource;
   /**
    * The clock for retry delays and for scheduling work at the end of an event-loop turn. Its timers must not keep the
    * process alive.
@@ -121,7 +121,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
  * its `as()` method returns.
  */
 class ClientCore implements TypedHandleDeps, AdminDeps {
-  readonly source: TraceSource;
+  readonly traceSource: TraceSource;
   readonly channel: Channel;
   readonly pending: PendingCalls;
   readonly shardMap: ClientShardMap;
@@ -142,7 +142,7 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
   #closing: Promise<void> | undefined;
 
   constructor(options: KeyValueClientOptions) {
-    this.source = options.source;
+    this.traceSource = options.traceSource;
     this.keepAliveClock = options.keepAliveClock ?? systemClock({ keepAlive: true });
     this.clock = options.clock ?? systemClock({ keepAlive: false });
     this.random = options.random ?? Math.random;

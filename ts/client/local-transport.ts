@@ -132,9 +132,9 @@ class LocalConnection {
   readonly #events: TransportEvents;
   readonly #sendCapacity: () => SendCapacity;
 
-  constructor(events: TransportEvents, room: () => SendCapacity) {
+  constructor(events: TransportEvents, sendCapacity: () => SendCapacity) {
     this.#events = events;
-    this.#sendCapacity = room;
+    this.#sendCapacity = sendCapacity;
   }
 
   get sendCapacity(): SendCapacity {

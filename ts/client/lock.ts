@@ -89,7 +89,7 @@ class LockRequest {
     );
   #validUntil = 0;
   #timers: readonly Timer[] = [];
-  #released: Promise<unknown> | undefined;
+  #unlockResult: Promise<unknown> | undefined;
 
   constructor(deps: WatchDeps, name: Uint8Array, ttlMs: number, signal: AbortSignal | undefined) {
     this.#deps = deps;
@@ -114,7 +114,7 @@ class LockRequest {
    * request's place in the queue. The command returns `logEnd` if the lock is taken, and otherwise the token in
    * `number`.
    */
-  async #waitForGrant(request: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
+  async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     const { clock } = this.#deps;
     let isTaken = false;
     let lateGrants = 0;
@@ -122,7 +122,7 @@ class LockRequest {
     for (let sentAt = clock.now(); sentAt < deadline; sentAt = clock.now()) {
       const result = await this.#trySubmit(
         COMMAND.lock,
-        request,
+        idAndValue,
         Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs)),
       );
       if (EraftError.is(result)) lastError = result;
@@ -156,18 +156,18 @@ class LockRequest {
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
    * reached. The notification is a change whose key is this request's id.
    */
-  async #waitForNotification(position: ChangeLogPosition, until: number): Promise<void> {
+  async #waitForNotification(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
     const request = { ...position, ...parseRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
-    const timer = keepAliveClock.after(Math.max(1, Math.ceil(until - clock.now())), () => waitController.abort());
+    const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());
     try {
       await fetchChanges(
         this.#deps,
         request,
         // The request outlives the timer above, so that the timer normally ends the wait.
-        Math.min(until + WAIT_MS_MAX / 5, clock.now() + WAIT_MS_MAX),
+        Math.min(deadline + WAIT_MS_MAX / 5, clock.now() + WAIT_MS_MAX),
         waitController.signal,
       );
     } catch (error) {
@@ -253,11 +253,13 @@ class LockRequest {
       this.#removeAbortListener();
       closeHooks.delete(this.#onClose);
       const deadline = clock.now() + Math.min(timeoutMs, this.#ttlMs);
-      this.#released = submitCommand(this.#deps, createCommand(COMMAND.unlock, this.#name, this.#id), deadline).catch(
-        () => undefined,
-      );
+      this.#unlockResult = submitCommand(
+        this.#deps,
+        createCommand(COMMAND.unlock, this.#name, this.#id),
+        deadline,
+      ).catch(() => undefined);
       this.#ended.abort(reason); // Listeners run before the unlock command is sent at the end of the turn.
     }
-    await this.#released;
+    await this.#unlockResult;
   }
 }

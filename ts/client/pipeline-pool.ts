@@ -79,17 +79,17 @@ export class PipelinePool<P extends Pipeline> {
   /** Flushes the active pipelines until `canSend` returns false. Those that were skipped go first next time. */
   flush(canSend: () => boolean): void {
     this.#lastUsed = undefined;
-    let served = 0;
+    let flushedAndActive = 0;
     for (const pipeline of this.#active) {
       if (!canSend()) {
-        this.#rotate(served);
+        this.#rotate(flushedAndActive);
         return;
       }
       pipeline.flush();
       // With a single group, its pipeline stays active, which saves moving it between the sets at every flush.
       if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle)
         this.#markIdle(pipeline);
-      else served++;
+      else flushedAndActive++;
     }
   }
 

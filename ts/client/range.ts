@@ -36,10 +36,10 @@ export function validateDeleteRange(options: RangeOptions, extraArgument: unknow
   if (typeof options !== 'object' || options === null)
     throw new TypeError('deleteRange needs an object with a range, as in { prefix: "a" }');
   validateOptionNames('deleteRange', options, DELETE_RANGE_OPTION_NAMES);
-  const given = BOUNDS.filter((name) => name in options);
-  const unset = given.find((name) => options[name] === undefined);
-  if (unset !== undefined) throw new TypeError(`deleteRange option ${unset} is undefined`);
-  if (given.length === 0 || (given.length === 1 && options.prefix?.length === 0))
+  const givenBounds = BOUNDS.filter((name) => name in options);
+  const undefinedBound = givenBounds.find((name) => options[name] === undefined);
+  if (undefinedBound !== undefined) throw new TypeError(`deleteRange option ${undefinedBound} is undefined`);
+  if (givenBounds.length === 0 || (givenBounds.length === 1 && options.prefix?.length === 0))
     throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
 }
 
@@ -61,12 +61,12 @@ export function parseRange(options: RangeOptions): Range {
     if (end !== undefined) upperBounds.push(end);
   }
   if (options.gte !== undefined) lowerBounds.push(parseBound(options.gte, 'gte'));
-  if (options.gt !== undefined) lowerBounds.push(after(parseBound(options.gt, 'gt')));
+  if (options.gt !== undefined) lowerBounds.push(smallestKeyAfter(parseBound(options.gt, 'gt')));
   if (options.lt !== undefined) upperBounds.push(parseBound(options.lt, 'lt'));
   if (options.lte !== undefined) {
     const lte = parseBound(options.lte, 'lte');
     if (lte.length === 0) return EMPTY_RANGE;
-    const end = after(lte);
+    const end = smallestKeyAfter(lte);
     if (end !== undefined) upperBounds.push(end);
   }
   return intersectBounds(lowerBounds, upperBounds);
@@ -122,13 +122,13 @@ export function rangeAfterShard(range: Range, shard: Range, reverse: boolean): R
 /** Returns the part of `range` after `key`, or before it if `reverse` is set. */
 export function rangeAfterKey(range: Range, key: Uint8Array, reverse: boolean): Range {
   if (reverse) return compareBytes(range.first, key) < 0 ? { first: range.first, end: key } : EMPTY_RANGE;
-  const first = after(key);
+  const first = smallestKeyAfter(key);
   if (first === undefined || (range.end.length > 0 && compareBytes(first, range.end) >= 0)) return EMPTY_RANGE;
   return { first, end: range.end };
 }
 
 /** Returns undefined if `key` is the greatest possible key. */
-function after(key: Uint8Array): Uint8Array | undefined {
+function smallestKeyAfter(key: Uint8Array): Uint8Array | undefined {
   return nextKey(key, LIMITS.keyBytesMax);
 }
 

@@ -28,7 +28,7 @@ export interface Shard extends Range {
    * The group of the next shard in key order, or this shard's own group if it is the last. A split changes it, so
    * requests carry it to let nodes detect a stale route.
    */
-  readonly neighbour: number;
+  readonly neighbor: number;
 }
 
 const UNBOUNDED = new Uint8Array(0);
@@ -214,5 +214,5 @@ class RefreshWaiter extends Call {
 function shardAt({ shards }: ShardMap, index: number): Shard {
   const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
   const next = shards[index + 1];
-  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbour: next?.group ?? group };
+  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbor: next?.group ?? group };
 }

@@ -15,7 +15,7 @@ export interface SingleRequestOptions<T> {
   /** The target Raft group. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
   /** The group of the next shard in key order, which lets a node detect an outdated shard map. See `Channel.send`. */
-  readonly neighbour?: number;
+  readonly neighbor?: number;
   /** Describes the request in error messages. */
   readonly description: string;
   readonly deadline: number;
@@ -60,12 +60,12 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   send(): void {
     const { channel, pending, clock } = this.#deps;
     if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
-    const { generation, frame, kind, group = META_GROUP, neighbour, deadline } = this.options;
+    const { generation, frame, kind, group = META_GROUP, neighbor, deadline } = this.options;
     if (generation !== undefined && generation !== channel.generation) {
       pending.reject(this, snapshotLost());
     } else {
       this.isInFlight = true;
-      channel.send(frame, kind, group, deadline - clock.now(), this, neighbour);
+      channel.send(frame, kind, group, deadline - clock.now(), this, neighbor);
     }
   }
 

@@ -19,7 +19,7 @@ export function valueTooLarge(bytes: number, bytesMax: number): EraftError {
   });
 }
 
-export function batchTooLarge(bytes: number, bytesMax: number, unit: 'bytes' | 'commands' | 'keys'): EraftError {
-  const message = `the call needs a batch of ${bytes} ${unit}, but the limit is ${bytesMax}; split it into smaller calls`;
-  return new EraftError('ERAFT_BATCH_TOO_LARGE', message, unit === 'bytes' ? { bytes, bytesMax } : {});
+export function batchTooLarge(size: number, sizeMax: number, unit: 'bytes' | 'commands' | 'keys'): EraftError {
+  const message = `the call needs a batch of ${size} ${unit}, but the limit is ${sizeMax}; split it into smaller calls`;
+  return new EraftError('ERAFT_BATCH_TOO_LARGE', message, unit === 'bytes' ? { bytes: size, bytesMax: sizeMax } : {});
 }

@@ -103,31 +103,31 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   /** Runs `executor` in a traced promise. Exceptions become rejections, so that no method throws synchronously. */
-  #call<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
-    return traced(this.#deps.source, operation, key, createPromise<T>, executor);
+  #runTraced<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
+    return traced(this.#deps.traceSource, operation, key, createPromise<T>, executor);
   }
 
   // Reads.
 
   get(key: Bytes, options?: ReadOptions): Promise<V | undefined> {
-    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
+    return this.#runTraced('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
   }
 
   getEntry(key: Bytes, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
-    return this.#call('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
+    return this.#runTraced('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
   }
 
   has(key: Bytes, options?: ReadOptions): Promise<boolean> {
-    return this.#call('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
+    return this.#runTraced('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
   }
 
   getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
-    return this.#call('getMany', undefined, (resolve, reject) => {
+    return this.#runTraced('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
       for (const key of keys) assertBytes(key, 'key');
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
-        this.#checkSignal(options);
+        this.#parseUnabortedSignal(options);
         parseReadMode(options);
         this.#deps.assertOpen();
         resolve([]);
@@ -172,14 +172,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: ReadOptions | undefined,
   ): void {
     validateOptionNames('a read', options, READ_OPTION_NAMES);
-    const signal = this.#checkSignal(options);
+    const signal = this.#parseUnabortedSignal(options);
     const mode = parseReadMode(options);
     const deadline = this.#computeDeadline(options);
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
-    const atomicFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
-    const flags = resultKind === 'existence' ? READ_FLAG.noValues : atomicFlag;
+    const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
+    const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
     this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 
@@ -194,7 +194,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   // Writes.
 
   put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
-    return this.#call('put', key, (resolve, reject) => {
+    return this.#runTraced('put', key, (resolve, reject) => {
       assertBytes(key, 'key');
       assertBytes(value, 'value');
       validateWriteOptions('put', options);
@@ -203,7 +203,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
-    return this.#call('delete', key, (resolve, reject) => {
+    return this.#runTraced('delete', key, (resolve, reject) => {
       assertBytes(key, 'key');
       validateWriteOptions('delete', options);
       this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, options);
@@ -211,7 +211,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }> {
-    return this.#call('append', key, (resolve, reject) => {
+    return this.#runTraced('append', key, (resolve, reject) => {
       assertBytes(key, 'key');
       assertBytes(suffix, 'suffix');
       validateWriteOptions('append', options);
@@ -220,7 +220,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   increment(key: Bytes, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
-    return this.#call('increment', key, (resolve, reject) => {
+    return this.#runTraced('increment', key, (resolve, reject) => {
       assertBytes(key, 'key');
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
@@ -230,7 +230,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
-    return this.#call('touch', key, (resolve, reject) => {
+    return this.#runTraced('touch', key, (resolve, reject) => {
       assertBytes(key, 'key');
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
       validateWriteOptions('touch', options);
@@ -249,7 +249,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
     extraArgument?: never,
   ): Promise<{ revision: number; count: number }> {
-    return this.#call('deleteRange', undefined, (resolve, reject) => {
+    return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
       validateDeleteRange(options, extraArgument);
       const range = parseRange(options);
       if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
@@ -267,7 +267,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     value: Bytes,
     options?: CallOptions & TtlOptions,
   ): Promise<TransactionResult<Entry<K, V>>> {
-    return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
+    return this.#runTraced('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
@@ -281,7 +281,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     operations: readonly Operation[],
     options?: CallOptions & { when?: readonly Condition[] },
   ): Promise<TransactionResult<Entry<K, V>>> {
-    return this.#call('transact', undefined, (resolve, reject) => {
+    return this.#runTraced('transact', undefined, (resolve, reject) => {
       if (!Array.isArray(operations)) throw new TypeError('operations must be an array');
       validateWriteOptions('transact', options);
       if (options?.when !== undefined && !Array.isArray(options.when))
@@ -329,9 +329,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     ttlMs: number,
     options: WriteOptions | undefined,
   ): void {
-    const previous = parseFlag(options?.previous, 'previous');
-    const command = buildCommand(kind, previous ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
-    if (previous) this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
+    const returnsPrevious = parseFlag(options?.previous, 'previous');
+    const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
+    if (returnsPrevious)
+      this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
     else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
   }
 
@@ -344,12 +345,12 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     commands: readonly Command[],
     options: CallOptions | undefined,
   ): void {
-    const signal = this.#checkSignal(options);
+    const signal = this.#parseUnabortedSignal(options);
     const call = new WriteCall(this.#computeDeadline(options), resolve, reject, decoder, this.#codec, keys);
     this.#deps.writes.submit(call, commands, signal);
   }
 
-  #checkSignal(options: CallOptions | undefined): AbortSignal | undefined {
+  #parseUnabortedSignal(options: CallOptions | undefined): AbortSignal | undefined {
     assertOptionsObject(options);
     const signal = parseSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
@@ -364,7 +365,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   // Locks, status and closing.
 
   lock(name: Bytes, options?: LockOptions): Promise<Lock> {
-    return traced(this.#deps.source, 'lock', name, () => acquireLock(this.#deps, name, options));
+    return traced(this.#deps.traceSource, 'lock', name, () => acquireLock(this.#deps, name, options));
   }
 
   async holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
@@ -381,7 +382,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   async status(options?: CallOptions): Promise<ClusterStatus> {
     validateOptionNames('status', options, CALL_OPTION_NAMES);
-    const signal = this.#checkSignal(options);
+    const signal = this.#parseUnabortedSignal(options);
     const deadline = this.#computeDeadline(options);
     const frame = new Uint8Array(FRAME_HEADER_BYTES);
     writeFrameHeader(frame, 0, FRAME.status, META_GROUP, 0, 0);

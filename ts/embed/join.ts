@@ -144,8 +144,8 @@ export function toJoinResult(
   { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
   { uid }: JoinRequest,
 ): JoinResult {
-  const self = nodes.find((node) => node.uid === uid);
-  if (self === undefined)
+  const ownNode = nodes.find((node) => node.uid === uid);
+  if (ownNode === undefined)
     throw new EraftError(
       'ERAFT_BAD_REQUEST',
       'the join failed: this node is missing from the member list that the cluster returned',
@@ -155,7 +155,7 @@ export function toJoinResult(
     { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },
   ]);
   return {
-    id: self.id,
+    id: ownNode.id,
     bootstrapId,
     index,
     conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },

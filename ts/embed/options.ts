@@ -155,13 +155,13 @@ export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
   validateLogSizes(segmentBytes, maxLogBytes);
-  const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...remaining } = options;
+  const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...otherOptions } = options;
   const join =
     endpoints === undefined
       ? undefined
       : (joinRequest: JoinRequest, tls?: TlsContext) => joinCluster(endpoints, joinRequest, tls, joinToken);
-  const logger = remaining.logger && safeLogger(remaining.logger);
+  const logger = otherOptions.logger && safeLogger(otherOptions.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;
-  return { ...remaining, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
+  return { ...otherOptions, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
 }

@@ -42,17 +42,17 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   const storage = await openSurvivor(dir, force && !dryRun);
   let oldDataDir: string | null = null;
   try {
-    const group = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
-    if (group === undefined) throw noDataError(dir);
-    const log = survivingLogOf(group, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
-    const surviving = findSurvivingShards(storage);
-    if (log.lastIndex === 0 || surviving.shards.length === 0) throw noDataError(dir);
+    const metaGroupRecovery = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
+    if (metaGroupRecovery === undefined) throw noDataError(dir);
+    const log = survivingLogOf(metaGroupRecovery, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
+    const survivingData = findSurvivingShards(storage);
+    if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
     const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
     if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
-    const survivor = await inspectSurvivor(storage, group, log, surviving, lastWritten);
+    const survivor = await inspectSurvivor(storage, metaGroupRecovery, log, survivingData, lastWritten);
     if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
     if ((await confirm(survivor)) && !dryRun)
-      oldDataDir = await createNewCluster(storage, dir, log, surviving.pendingSnapshotIds);
+      oldDataDir = await createNewCluster(storage, dir, log, survivingData.pendingSnapshotIds);
   } finally {
     await storage.close();
     if (oldDataDir === null) await restoreLogWriteTime(dir, lastWritten);
@@ -81,10 +81,13 @@ function createNewCluster(
   { token, identity }: Storage,
   dir: string,
   { conf }: SurvivingLog,
-  snapshots: readonly string[],
+  pendingSnapshotIds: readonly string[],
 ): Promise<string> {
   const uid = randomBytes(8).toString('hex');
-  return recoverDataDir(token, snapshots, encodeGroupConf(singleNodeConf(conf, identity.nodeId, uid)), { dir, uid });
+  return recoverDataDir(token, pendingSnapshotIds, encodeGroupConf(singleNodeConf(conf, identity.nodeId, uid)), {
+    dir,
+    uid,
+  });
 }
 
 /**
@@ -93,13 +96,13 @@ function createNewCluster(
  */
 function singleNodeConf(
   { members, nextId, voters, level, splitLimits }: GroupConf,
-  id: number,
+  nodeId: number,
   uid: string,
 ): GroupConf {
-  const address = members.get(id)?.address ?? '';
+  const address = members.get(nodeId)?.address ?? '';
   return {
-    members: new Map([[id, { uid, role: ROLE.voter, address }]]),
-    nextId: Math.max(nextId, id + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
+    members: new Map([[nodeId, { uid, role: ROLE.voter, address }]]),
+    nextId: Math.max(nextId, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
     voters,
     level,
     splitLimits,

@@ -84,7 +84,7 @@ export class Store extends KeyValueClient {
     const { transport, events } = handle;
     const readCached: ReadCached = (key, isLinearizable) =>
       handle.node === undefined ? null : handle.node.service.cachedReads.tryRead(key, isLinearizable);
-    super({ transport, readCached, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    super({ transport, readCached, traceSource: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#handle = handle;
     this.#serveDefaults = serveDefaults;
     let wasRemoved = false; // report this node's removal only once
@@ -333,7 +333,7 @@ export class Store extends KeyValueClient {
    * @example
    * store.on('failed', (error) => console.error('the node has stopped:', error.message));
    */
-  on<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
+  on<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
     (this.#events as EventEmitter).on(event, listener);
     return this;
   }
@@ -345,7 +345,7 @@ export class Store extends KeyValueClient {
    * @example
    * store.once('takeover', () => console.log('this process is now the owner'));
    */
-  once<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
+  once<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
     (this.#events as EventEmitter).once(event, listener);
     return this;
   }
@@ -359,7 +359,7 @@ export class Store extends KeyValueClient {
    * store.on('state', onRoleChange);
    * store.off('state', onRoleChange);
    */
-  off<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
+  off<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
     (this.#events as EventEmitter).off(event, listener);
     return this;
   }

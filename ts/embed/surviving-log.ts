@@ -18,14 +18,18 @@ export interface SurvivingLog {
   readonly conf: GroupConf;
 }
 
-export function survivingLogOf(group: GroupRecovery, pendingSnapshot: Snapshot | null, nodeId: number): SurvivingLog {
-  const { lastIndex, confRecords } = group;
+export function survivingLogOf(
+  groupRecovery: GroupRecovery,
+  pendingSnapshot: Snapshot | null,
+  nodeId: number,
+): SurvivingLog {
+  const { lastIndex, confRecords } = groupRecovery;
   // The last element of `termRuns` is the term of the last log entry.
-  const lastTerm = group.termRuns.at(-1) ?? group.compactedTerm;
+  const lastTerm = groupRecovery.termRuns.at(-1) ?? groupRecovery.compactedTerm;
   // Compare the terms first, and then the indexes.
   const isSnapshotNewer =
     pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
-  const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? group.conf);
+  const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? groupRecovery.conf);
   const conf =
     encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
   if (!isSnapshotNewer) return { lastTerm, lastIndex, pendingSnapshotId: '', conf };

@@ -37,7 +37,7 @@ export interface SurvivingData {
 
 interface LocalShard {
   readonly id: number;
-  readonly descriptor: GroupRange;
+  readonly keyRange: GroupRange;
   readonly log: SurvivingLog;
 }
 
@@ -47,12 +47,12 @@ const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, 
 
 export function findSurvivingShards(storage: Storage): SurvivingData {
   const localShards = listLocalShards(storage).sort(
-    (a, b) => Buffer.compare(a.descriptor.start, b.descriptor.start) || a.id - b.id,
+    (a, b) => Buffer.compare(a.keyRange.start, b.keyRange.start) || a.id - b.id,
   );
   const nodeId = storage.identity.nodeId;
   // `replicaOnNode` returns 0 if the configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
-  const shards = localShards.map(({ id, descriptor: { start, end }, log: { lastTerm, lastIndex } }) => ({
+  const shards = localShards.map(({ id, keyRange: { start, end }, log: { lastTerm, lastIndex } }) => ({
     ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
     ...{ lastTerm, lastIndex },
   }));
@@ -62,8 +62,8 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
     problems: [
       ...findGaps(localShards).map((range) => `this node has no replica of the keys ${range}`),
       ...removedShards.map(
-        ({ descriptor }) =>
-          `this node was removed from the shard with the keys ${describeRange(descriptor.start, descriptor.end)}, so its copy may be outdated`,
+        ({ keyRange }) =>
+          `this node was removed from the shard with the keys ${describeRange(keyRange.start, keyRange.end)}, so its copy may be outdated`,
       ),
     ],
   };
@@ -71,16 +71,16 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
 
 function listLocalShards(storage: Storage): LocalShard[] {
   const localShards: LocalShard[] = [];
-  for (const group of storage.recoveredGroups()) {
-    const id = group.group;
+  for (const groupRecovery of storage.recoveredGroups()) {
+    const id = groupRecovery.group;
     const pendingSnapshot = storage.snapshots.latest(id);
-    const log = survivingLogOf(group, pendingSnapshot, storage.identity.nodeId);
+    const log = survivingLogOf(groupRecovery, pendingSnapshot, storage.identity.nodeId);
     // If no key range has been applied yet, the meta group's data may still be entirely in its log.
-    const installed = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
-    const descriptor =
-      log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : installed;
+    const appliedRange = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
+    const keyRange =
+      log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : appliedRange;
     // Skip a group that holds only cluster metadata.
-    if (descriptor !== null && !descriptor.system) localShards.push({ id, descriptor, log });
+    if (keyRange !== null && !keyRange.system) localShards.push({ id, keyRange, log });
   }
   return localShards;
 }
@@ -89,7 +89,7 @@ function listLocalShards(storage: Storage): LocalShard[] {
 function findGaps(localShards: readonly LocalShard[]): string[] {
   const gaps: string[] = [];
   let coveredUpTo: Uint8Array = EMPTY_KEY;
-  for (const { start, end } of localShards.map(({ descriptor }) => descriptor)) {
+  for (const { start, end } of localShards.map(({ keyRange }) => keyRange)) {
     if (Buffer.compare(start, coveredUpTo) > 0) gaps.push(describeRange(coveredUpTo, start));
     if (end.length === 0) return gaps;
     if (Buffer.compare(end, coveredUpTo) > 0) coveredUpTo = end;

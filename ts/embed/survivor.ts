@@ -55,17 +55,17 @@ const PROBE_TIMEOUT_MS = 1_000;
 
 export async function inspectSurvivor(
   storage: Storage,
-  group: GroupRecovery,
+  metaGroupRecovery: GroupRecovery,
   { lastTerm, lastIndex, conf }: SurvivingLog,
   { shards, problems: shardProblems }: SurvivingData,
   lastWritten: Date | null,
 ): Promise<Survivor> {
   const { identity, stateMachine } = storage;
   const id = identity.nodeId;
-  const self = conf.members.get(id);
+  const ownMember = conf.members.get(id);
   // A different directory id (`uid`) means that another data directory has taken over this node id.
-  const isRemoved = self === undefined || (self.uid !== null && self.uid !== identity.uid);
-  const role = isRemoved ? 'removed' : roleOf(self);
+  const isRemoved = ownMember === undefined || (ownMember.uid !== null && ownMember.uid !== identity.uid);
+  const role = isRemoved ? 'removed' : roleOf(ownMember);
   const peers = await Promise.all(
     [...conf.members]
       .filter(([peerId]) => peerId !== id)
@@ -81,8 +81,8 @@ export async function inspectSurvivor(
   }
   problems.push(...shardProblems);
   problems.push(...checkQuorumIsLost(peers, role === 'voter'));
-  const committedIndex = Math.max(group.commit, group.appliedIndex);
-  const clusterId = stateMachine.clusterId(group.group);
+  const committedIndex = Math.max(metaGroupRecovery.commit, metaGroupRecovery.appliedIndex);
+  const clusterId = stateMachine.clusterId(metaGroupRecovery.group);
   return { id, clusterId, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, peers, problems };
 }
 

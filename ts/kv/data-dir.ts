@@ -60,9 +60,9 @@ interface OpenedDataDir {
  * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level (the cluster version, in
  *   etcd's terms) of the directory or the cluster. Errors from `open` and `join` are passed on.
  */
-export async function openDataDir(dataDir: DataDirOptions): Promise<OpenedDataDir> {
-  const opened = await openOrJoin(dataDir);
-  const error = validateDataDir(opened.storage, dataDir);
+export async function openDataDir(options: DataDirOptions): Promise<OpenedDataDir> {
+  const opened = await openOrJoin(options);
+  const error = validateDataDir(opened.storage, options);
   if (error === null) return opened;
   await opened.storage.close();
   throw error;
@@ -73,19 +73,19 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
   const { nodeId } = storage.identity;
-  const [group] = groups;
-  const saved = group?.confRecords.at(-1)?.conf ?? group?.conf;
-  const conf = saved === undefined ? null : decodeGroupConf(saved);
-  const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== nodeId);
-  if (voters.length > 0 && peerCount === 0 && address === '') {
+  const [metaGroup] = groups;
+  const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
+  const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
+  const otherVoters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== nodeId);
+  if (otherVoters.length > 0 && peerCount === 0 && address === '') {
     const ownAddress = conf?.members.get(nodeId)?.address || 'host:port';
-    const reason = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
+    const reason = `it belongs to a cluster with nodes ${otherVoters.join(', ')}, which must be able to reach this node`;
     return new EraftError(
       'ERAFT_CONFIG',
       `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`,
     );
   }
-  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : voters.length === 0;
+  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : otherVoters.length === 0;
   const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
   if (corruption === undefined || !isOnlyVoter) return null;
   const learners = conf === null ? [] : confStateOf(conf).learners;
@@ -113,18 +113,18 @@ function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo)
   return highest === undefined ? '' : checkBuildSupportsLevel(highest, build);
 }
 
-async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedDataDir> {
-  const { id, bootstrapId, mustExist, address, random, build, open } = dataDir;
+async function openOrJoin({ join, ...options }: DataDirOptions): Promise<OpenedDataDir> {
+  const { id, bootstrapId, mustExist, address, random, build, open } = options;
   if (join === undefined) {
     const opening = open({ nodeId: id, bootstrapId, mustExist });
     return {
-      storage: await opening.catch((error: unknown) => openWithStoredIdentity(dataDir, error)),
+      storage: await opening.catch((error: unknown) => openWithStoredIdentity(options, error)),
       joined: undefined,
     };
   }
   let storage: Storage;
   try {
-    storage = await openExisting(dataDir);
+    storage = await openExisting(options);
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
     const uid = randomId(random);
@@ -145,10 +145,10 @@ async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedD
  *
  * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
  */
-async function openWithStoredIdentity(dataDir: Omit<DataDirOptions, 'join'>, mismatch: unknown): Promise<Storage> {
+async function openWithStoredIdentity(options: Omit<DataDirOptions, 'join'>, mismatch: unknown): Promise<Storage> {
   if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
-  const { id, peerCount } = dataDir;
-  const storage = await openExisting(dataDir);
+  const { id, peerCount } = options;
+  const storage = await openExisting(options);
   const { nodeId } = storage.identity;
   const idMatches = id === nodeId || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
   if (idMatches && storage.recoveredGroups().some(({ conf }) => hasMembershipChanged(conf))) return storage;

@@ -61,13 +61,13 @@ export class KeyExpiry {
    * Called in each event-loop turn in which the replica is active. Continues the current pass, or schedules the next.
    */
   onApplied(): void {
-    const { applier, id, isEstablishedLeader } = this.#replica;
+    const { applier, groupId, isEstablishedLeader } = this.#replica;
     const { applied, target } = applier;
     if (applied >= this.#awaitedIndex) this.#scheduleNextBatch();
     if (!isEstablishedLeader || this.#passCutoff !== null || (applied === this.#checkedIndex && applied === target))
       return;
     this.#checkedIndex = applied;
-    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(id);
+    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(groupId);
     if (this.#nextExpiryAt !== NEVER) this.#schedule();
   }
 
@@ -93,7 +93,7 @@ export class KeyExpiry {
   /** Writes log time, because the next leader continues from the time in the last entry. */
   persistLogTime(): void {
     if (this.hasRunningTtls)
-      this.#context.submit(logTimeFrame(this.#replica.id), { alive: true, reply: () => undefined });
+      this.#context.submit(logTimeFrame(this.#replica.groupId), { alive: true, reply: () => undefined });
   }
 
   stop(): void {
@@ -128,7 +128,7 @@ export class KeyExpiry {
   }
 
   #writeLogTime(): void {
-    this.#write(logTimeFrame(this.#replica.id));
+    this.#write(logTimeFrame(this.#replica.groupId));
   }
 
   #write(frame: Uint8Array): void {
@@ -157,21 +157,21 @@ export class KeyExpiry {
       return;
     }
     const { stateMachine, multiRaft } = this.#context;
-    const { id } = this.#replica;
+    const { groupId } = this.#replica;
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       if (status !== 0) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);
       else if (end === start) this.#writeLogTime();
-      else this.#write(encodeFrame(FRAME.write, id, 0, 0, bytes.subarray(start, end)));
+      else this.#write(encodeFrame(FRAME.write, groupId, 0, 0, bytes.subarray(start, end)));
     });
-    stateMachine.findExpired(id, tag);
+    stateMachine.findExpired(groupId, tag);
   }
 
   /** Returns whether no key is left that was due when the pass started, or this replica no longer leads. */
   #isPassDone(): boolean {
-    const { isEstablishedLeader, isStopped, id } = this.#replica;
+    const { isEstablishedLeader, isStopped, groupId } = this.#replica;
     if (!isEstablishedLeader || isStopped) return true;
-    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(id);
+    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(groupId);
     return this.#nextExpiryAt > (this.#passCutoff ?? 0);
   }
 

@@ -7,7 +7,7 @@ import type { GroupRange } from '../storage/index.js';
  * Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. An
  * empty `end` means unbounded, and a `system` range holds only cluster metadata and no user keys.
  */
-export type CoversKeys = (descriptor: GroupRange) => boolean;
+export type CoversKeys = (range: GroupRange) => boolean;
 
 /**
  * Returns the coverage check for a ReadBatch. `body` must not change while the check is in use.

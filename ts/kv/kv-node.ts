@@ -96,16 +96,16 @@ export class KvNode {
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
     const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
     try {
-      const id = storage.identity.nodeId;
-      if (joined !== undefined) logger.info('joined the cluster', { node: id });
+      const nodeId = storage.identity.nodeId;
+      if (joined !== undefined) logger.info('joined the cluster', { node: nodeId });
       else if (options.join !== undefined)
         logger.info('ignoring the join option: the data directory already belongs to a cluster');
-      const network = settings.network(id);
+      const network = settings.network(nodeId);
       const { limits, times, clientAddress, labels, build } = settings;
-      const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
+      const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
       const busyPoller = createBusyPoller(options, clock);
       const multiRaft = new MultiRaft<PendingRequest>({
-        id,
+        nodeId,
         initialCluster,
         joined,
         metaGroupId: META_GROUP,
@@ -141,7 +141,7 @@ export class KvNode {
         counters,
         tls,
         certificates,
-        nodeId: id,
+        nodeId,
         users: settings.users,
         bootstrapId: storage.identity.bootstrapId,
         version: build.version,
@@ -154,7 +154,7 @@ export class KvNode {
         onFailed: (error) => emitSafely(events, 'failed', error),
       });
       const node = new KvNode(
-        { id, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
+        { id: nodeId, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
         events,
       );
       await multiRaft.start(service);
@@ -208,7 +208,7 @@ export class KvNode {
    */
   applyEagerly(onApplied: () => void): void {
     let notifiedIndex = -1;
-    this.#multiRaft.metaGroup.appliedObserver = (applied) => {
+    this.#multiRaft.metaReplica.appliedObserver = (applied) => {
       if (applied !== notifiedIndex) onApplied();
       notifiedIndex = applied;
     };
@@ -216,7 +216,7 @@ export class KvNode {
 
   metrics(): MetricsSnapshot {
     const { entryCounts, replicas: groups } = this.#multiRaft;
-    const { raft, applier } = this.#multiRaft.metaGroup;
+    const { raft, applier } = this.#multiRaft.metaReplica;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
@@ -232,7 +232,7 @@ export class KvNode {
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
-        (replica) => replica.id !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
+        (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
       logBytes,
       storeBytes,
@@ -254,7 +254,7 @@ export class KvNode {
         .counters()
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
-      snapshotInstalling: groups.some((group) => group.raft.installing) ? 1 : 0,
+      snapshotInstalling: groups.some((replica) => replica.raft.installing) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),
     };
   }

@@ -44,7 +44,7 @@ export class LocalShards {
       },
       results: new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes),
     };
-    this.metaShard = this.add(multiRaft.metaGroup);
+    this.metaShard = this.add(multiRaft.metaReplica);
   }
 
   gauges(forwardsPending: number): Gauges {
@@ -72,8 +72,8 @@ export class LocalShards {
   }
 
   add(replica: Replica<PendingRequest>): Shard {
-    const shard = this.byGroup.get(replica.id) ?? new Shard(this.#context, this.shared, replica);
-    this.byGroup.set(replica.id, shard);
+    const shard = this.byGroup.get(replica.groupId) ?? new Shard(this.#context, this.shared, replica);
+    this.byGroup.set(replica.groupId, shard);
     return shard;
   }
 

@@ -50,12 +50,12 @@ export class ResultDispatcher {
     while (offset < written) {
       const index = readU64(buffer, offset);
       const term = readU64(buffer, offset + 8);
-      const batches = u32At(buffer, offset + 16);
-      const bytes = u32At(buffer, offset + 20);
+      const batchCount = u32At(buffer, offset + 16);
+      const bodyBytes = u32At(buffer, offset + 20);
       const group = u32At(buffer, offset + 24);
       const start = offset + RESULT_RECORD_HEADER_BYTES;
-      this.#writesOf(group)?.onResults(index, term, buffer, start, batches);
-      offset = start + bytes;
+      this.#writesOf(group)?.onResults(index, term, buffer, start, batchCount);
+      offset = start + bodyBytes;
     }
   }
 }

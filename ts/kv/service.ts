@@ -121,7 +121,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly #placement: PlacementHandler;
   readonly #splitter: AutoSplitter;
   readonly #users: UserHandler;
-  readonly #leaders: LeaderTracker;
+  readonly #leaderTracker: LeaderTracker;
   #closed = false;
 
   constructor(options: KvServiceOptions) {
@@ -139,11 +139,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
       hasLeader: (group) =>
         Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.#shards.byGroup.get(group)?.replica.raft.leader),
       reject: (pending, error) => this.#reject(pending, error),
-      rejectNotLeader: (pending) => this.#reject(pending, this.#leaders.notLeaderError(pending.group)),
+      rejectNotLeader: (pending) => this.#reject(pending, this.#leaderTracker.notLeaderError(pending.group)),
     };
     this.#shards = new LocalShards(this.#context);
     this.cachedReads = new CachedReads(this.#context, this.#shards.byGroup);
-    this.#leaders = new LeaderTracker(options, this.#shards);
+    this.#leaderTracker = new LeaderTracker(options, this.#shards);
     this.#forwarder = new Forwarder(this.#context);
     this.#peerRequesters = new PeerRequesters(this.#context, () => this.#shards.resumeReads());
     this.#deadlines = new DeadlineWheel(options.clock.now());
@@ -169,10 +169,15 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#backups = new BackupHandler(this.#context, this.#backupSource);
     this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
     const onWelcome = ({ requester }: PendingRequest, { features }: Hello): void => {
-      if ((features & FEATURE.direct) === 0n) this.#leaders.metaGroupHints.sendHintOnce(requester);
+      if ((features & FEATURE.direct) === 0n) this.#leaderTracker.metaGroupHints.sendHintOnce(requester);
       else this.#router.markDirect(requester);
     };
-    this.#handshakes = new HandshakeHandler(options, this.#context, onWelcome, () => this.#leaders.noLeaderReason);
+    this.#handshakes = new HandshakeHandler(
+      options,
+      this.#context,
+      onWelcome,
+      () => this.#leaderTracker.noLeaderReason,
+    );
     this.#placement = new PlacementHandler(this.#context, options.segmentBytes);
     this.#users = new UserHandler(this.#context, options.users, sendToPeer);
     this.access = this.#users.access;
@@ -185,7 +190,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
         this.#context,
         this.#forwarder,
         this.#shards.shared.leaderWaitBudget,
-        (node) => this.#leaders.addressOf(node),
+        (node) => this.#leaderTracker.addressOf(node),
       ),
       forwarder: this.#forwarder,
       deadlines: this.#deadlines,
@@ -257,12 +262,12 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   /** The leader of the meta group. */
   get leader(): LeaderHint {
-    return this.#leaders.metaGroupHints.leader;
+    return this.#leaderTracker.metaGroupHints.leader;
   }
 
   /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
   get canReachLeader(): boolean {
-    return this.#leaders.canReachAnyLeader;
+    return this.#leaderTracker.canReachAnyLeader;
   }
 
   get shardCount(): number {
@@ -276,12 +281,12 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   /** Returns whether the store is split into shards and the shard of `key` has no known leader. */
   isShardLeaderless(key: Bytes): boolean {
-    return this.#leaders.isShardLeaderless(key);
+    return this.#leaderTracker.isShardLeaderless(key);
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */
   get endpoints(): string {
-    return this.#leaders.metaGroupHints.endpoints;
+    return this.#leaderTracker.metaGroupHints.endpoints;
   }
 
   /**
@@ -290,7 +295,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
    */
   advertise(address: string): void {
     this.#multiRaft.advertiseClientAddress(address);
-    this.#leaders.refreshAddresses();
+    this.#leaderTracker.refreshAddresses();
   }
 
   /** Sets a function whose result is merged into this node's status. */
@@ -303,17 +308,17 @@ export class KvService implements MultiRaftService<PendingRequest> {
    * unsubscribes.
    */
   onLeaderChange(listener: LeaderListener): () => void {
-    return this.#leaders.metaGroupHints.subscribe(listener);
+    return this.#leaderTracker.metaGroupHints.subscribe(listener);
   }
 
   /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
   onLeaderReachability(listener: () => void): () => void {
-    return this.#leaders.subscribe(listener);
+    return this.#leaderTracker.subscribe(listener);
   }
 
   /** Explains why the meta group has no leader, for use in timeout errors. */
   get noLeaderReason(): string {
-    return this.#leaders.noLeaderReason;
+    return this.#leaderTracker.noLeaderReason;
   }
 
   /** Calls `callback` once the cluster has an id, or immediately if it already has one. */
@@ -354,8 +359,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#shards.add(replica);
   }
 
-  onReplicaRemoved({ id }: Replica<PendingRequest>): void {
-    this.#shards.remove(id);
+  onReplicaRemoved({ groupId }: Replica<PendingRequest>): void {
+    this.#shards.remove(groupId);
   }
 
   /** Called at the start of each event-loop turn, before the replicas process their Raft `Ready`. */
@@ -375,15 +380,16 @@ export class KvService implements MultiRaftService<PendingRequest> {
   }
 
   onRoleChange(replica: Replica<PendingRequest>): void {
-    const shard = this.#shards.byGroup.get(replica.id);
+    const shard = this.#shards.byGroup.get(replica.groupId);
     if (shard === undefined) return;
-    shard.onRole();
-    this.#leaders.refreshHints(shard);
-    if (replica === this.#multiRaft.metaGroup) {
-      if (replica.raft.role !== 'leader') this.#placement.failAll(() => this.#leaders.metaGroupHints.notLeaderError());
+    shard.onRoleChange();
+    this.#leaderTracker.refreshHints(shard);
+    if (replica === this.#multiRaft.metaReplica) {
+      if (replica.raft.role !== 'leader')
+        this.#placement.failAll(() => this.#leaderTracker.metaGroupHints.notLeaderError());
       this.#options.onRoleChange(this.#statusCollector.role, replica.raft.term);
     }
-    this.#router.onRole(shard);
+    this.#router.onRoleChange(shard);
   }
 
   onTick(now: number): void {
@@ -399,7 +405,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
       );
       if (code !== null) this.#options.counters.countRejection(code);
     });
-    this.#leaders.tick();
+    this.#leaderTracker.tick();
     this.#forwarder.tick();
     this.#handshakes.sweep();
     this.#router.sweepReadSnapshots();
@@ -419,9 +425,9 @@ export class KvService implements MultiRaftService<PendingRequest> {
       this.#forwarder.onResponse(peer, head, frame);
       return;
     }
-    const { request, deadlineMs } = decodeForward(head);
+    const { requestId: forwardId, deadlineMs } = decodeForward(head);
     if (frame[0] !== FRAME.status) this.#options.counters.forwardsReceived++;
-    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, request), deadlineMs);
+    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs);
   }
 
   onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
@@ -435,7 +441,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   onConnected(id: ReplicaId, connected: boolean): void {
     if (!connected) this.#forwarder.onDisconnected(id);
     for (const shard of this.#shards.byGroup.values()) {
-      this.#leaders.refreshHints(shard);
+      this.#leaderTracker.refreshHints(shard);
       if (connected && id === shard.leaderHints.leader.id) this.#router.releaseWaiting(shard);
     }
   }

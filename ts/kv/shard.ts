@@ -65,7 +65,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.leaderWaitQueue = new LeaderWaitQueue(context, shared.leaderWaitBudget, () =>
       shared.markWaitingForLeader(this),
     );
-    this.leaderHints = new LeaderHints(context.multiRaft.membership.id, replica.id);
+    this.leaderHints = new LeaderHints(context.multiRaft.membership.id, replica.groupId);
     this.#context = context;
     this.#shared = shared;
   }
@@ -98,11 +98,11 @@ export class Shard implements ReplicaListener<PendingRequest> {
   }
 
   onReadIndex(readId: number, index: number): void {
-    this.reads.onRead(readId, index);
+    this.reads.onReadIndex(readId, index);
   }
 
   onReadAborted(readId: number): void {
-    this.reads.onReadLost(readId);
+    this.reads.onReadAborted(readId);
   }
 
   wantsResults(from: number, to: number): boolean {
@@ -110,7 +110,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
   }
 
   /** Called when the replica's role, term or leader has changed. */
-  onRole(): void {
+  onRoleChange(): void {
     const { raft, changes } = this.replica;
     if (raft.role !== 'leader') changes.failAll(() => this.leaderHints.notLeaderError());
     this.writes.onLeadershipChange(raft.role === 'leader', raft.term);

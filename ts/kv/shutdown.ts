@@ -31,8 +31,8 @@ export function prepareShutdown(
   const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
   for (const group of pendingTimeWrites)
     service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
-  const leaders = multiRaft.replicas.map(({ raft }) => raft).filter((node) => node.role === 'leader');
-  const transferring = multiRaft.failure === null ? leaders.filter((node) => node.transferLeadership()) : [];
+  const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
+  const transferring = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
   const isBusy = (): boolean => {

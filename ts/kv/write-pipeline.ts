@@ -58,16 +58,16 @@ export class WritePipeline {
    * the call.
    */
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
-    const commands = this.admit(
+    const commandCount = this.admit(
       frame,
       pending,
       pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget,
     );
-    if (commands === 0) return false;
+    if (commandCount === 0) return false;
     pending.dispatchState = 'dispatched';
-    this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
+    this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commandCount, pending);
     this.#context.counters.proposedBatches++;
-    this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commands);
+    this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
     this.#replica.onCommandsAdded();
     return true;
   }
@@ -81,22 +81,22 @@ export class WritePipeline {
       this.#context.reject(pending, error);
       return 0;
     }
-    const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
-    if (commands <= 0) {
-      const code = errorCodeFromWire(-commands) ?? 'ERAFT_BAD_REQUEST';
+    const commandCount = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+    if (commandCount <= 0) {
+      const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
       this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }
     pending.charge(budget, frame.length);
-    return commands;
+    return commandCount;
   }
 
   onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     const { counters, clock } = this.#context;
     counters.proposals++;
-    counters.proposedCommands += record.commands;
+    counters.proposedCommands += record.commandCount;
     counters.proposedBytes += record.end - record.start;
-    counters.batchCommands.observe(record.commands);
+    counters.batchCommands.observe(record.commandCount);
     this.#proposed.push({ index, term, waiters: record.waiters, proposedAt: clock.now() });
   }
 
@@ -132,9 +132,9 @@ export class WritePipeline {
    * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batchCount` results, beginning at
    * `start`.
    */
-  onResults(index: number, term: number, buffer: Uint8Array, start: number, batches: number): void {
+  onResults(index: number, term: number, buffer: Uint8Array, start: number, batchCount: number): void {
     const proposed = this.#dequeue(index, term);
-    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batches);
+    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batchCount);
   }
 
   /**
@@ -197,12 +197,12 @@ export class WritePipeline {
    * Sends each waiter its result. Each frame header is written in place, over the already consumed bytes before the
    * ResultBatch.
    */
-  #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batches: number): void {
-    if (batches > waiters.length) throw new Error(`${batches} results for ${waiters.length} batches`);
+  #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batchCount: number): void {
+    if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
     let offset = start;
     let responseCount = 0;
     for (const pending of waiters) {
-      if (responseCount++ >= batches) {
+      if (responseCount++ >= batchCount) {
         const message =
           'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
         this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
@@ -225,9 +225,9 @@ export class WritePipeline {
   }
 }
 
-function diskFullError(replicas: readonly ReplicaId[]): EraftError | null {
-  if (replicas.length === 0) return null;
-  const fullNodes = replicas.map(nodeOf);
+function diskFullError(replicaIds: readonly ReplicaId[]): EraftError | null {
+  if (replicaIds.length === 0) return null;
+  const fullNodes = replicaIds.map(nodeOf);
   const subject =
     fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;
   return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);

@@ -23,9 +23,9 @@ import type { SnapshotFiles } from './snapshot/files.js';
  */
 export interface MultiRaftService<Waiter> {
   /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
-  onReplicaAdded(group: Replica<Waiter>): ReplicaListener<Waiter>;
+  onReplicaAdded(replica: Replica<Waiter>): ReplicaListener<Waiter>;
   /** Called when a replica is removed. Its pending proposals and reads will never complete. */
-  onReplicaRemoved(group: Replica<Waiter>): void;
+  onReplicaRemoved(replica: Replica<Waiter>): void;
   /** Called early in each turn, so that the service can submit proposals and reads. */
   beforeTurn(): void;
   /**
@@ -34,7 +34,7 @@ export interface MultiRaftService<Waiter> {
    */
   afterApply(): boolean;
   /** Called when the role, term or leader of a replica has changed. */
-  onRoleChange(group: Replica<Waiter>): void;
+  onRoleChange(replica: Replica<Waiter>): void;
   onTick(now: number): void;
   /**
    * Called with a peer's frame that belongs to the service, such as a request forwarded to the leader. `head` is the
@@ -51,7 +51,7 @@ export interface MultiRaftService<Waiter> {
 
 export interface MultiRaftOptions {
   /** Also the id of this node's replica in the meta group. */
-  readonly id: ReplicaId;
+  readonly nodeId: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
@@ -59,7 +59,7 @@ export interface MultiRaftOptions {
   /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
   readonly metaGroupId: number;
   readonly storage: Storage;
-  readonly snapshotFiles: (metaGroupId: number, tags: RequestTags) => SnapshotFiles;
+  readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
   /** If absent, the event loop sleeps between turns. */

@@ -36,31 +36,31 @@ export class DiskHealthLog {
     this.#logger = logger;
   }
 
-  onUnhealthy(group: number, health: 'full' | 'stalled', pendingMs: number): void {
+  onUnhealthy(groupId: number, health: 'full' | 'stalled', pendingMs: number): void {
     const alreadyLogged = [...this.#unhealthyGroups.values()].includes(health);
-    this.#unhealthyGroups.set(group, health);
+    this.#unhealthyGroups.set(groupId, health);
     if (!alreadyLogged) this.#logger.warn(WARNINGS[health], { node: this.#nodeId, health, pendingMs });
   }
 
-  onHealthy(group: number): void {
-    const wasLast = this.#unhealthyGroups.delete(group) && this.#unhealthyGroups.size === 0;
+  onHealthy(groupId: number): void {
+    const wasLast = this.#unhealthyGroups.delete(groupId) && this.#unhealthyGroups.size === 0;
     if (wasLast) this.#logger.info('the disk has recovered', { node: this.#nodeId, health: 'healthy' });
   }
 
-  onReplicaRemoved(group: number): void {
-    this.#unhealthyGroups.delete(group);
+  onReplicaRemoved(groupId: number): void {
+    this.#unhealthyGroups.delete(groupId);
   }
 }
 
 /** Reports disk health to a replica's Raft core, so that a leader with a bad disk does not block its group. */
 export class DiskHealthMonitor<Waiter> {
-  readonly #group: Replica<Waiter>;
+  readonly #replica: Replica<Waiter>;
   readonly #options: DiskHealthOptions;
   #health: Health = 'healthy';
   #lastUnhealthyAt = Number.NEGATIVE_INFINITY;
 
-  constructor(group: Replica<Waiter>, options: DiskHealthOptions) {
-    this.#group = group;
+  constructor(replica: Replica<Waiter>, options: DiskHealthOptions) {
+    this.#replica = replica;
     this.#options = options;
   }
 
@@ -82,11 +82,11 @@ export class DiskHealthMonitor<Waiter> {
     if (isUnhealthy(health)) this.#lastUnhealthyAt = now;
     if (health === this.#health) return;
     const { diskHealthLog } = this.#options;
-    const { id, pendingWrites } = this.#group;
-    if (isUnhealthy(health)) diskHealthLog.onUnhealthy(id, health, Math.round(pendingWrites.pendingMs(now)));
-    else diskHealthLog.onHealthy(id);
+    const { groupId, pendingWrites } = this.#replica;
+    if (isUnhealthy(health)) diskHealthLog.onUnhealthy(groupId, health, Math.round(pendingWrites.pendingMs(now)));
+    else diskHealthLog.onHealthy(groupId);
     this.#health = health;
-    this.#group.raft.setHealth(health);
+    this.#replica.raft.setHealth(health);
   }
 
   /**
@@ -95,8 +95,8 @@ export class DiskHealthMonitor<Waiter> {
    * applied. Otherwise this replica can still serve reads, and may be the last one that can.
    */
   #currentHealth(now: number, diskFull: boolean): Health {
-    const { raft } = this.#group;
-    const writeOverdue = this.#group.pendingWrites.pendingMs(now) > this.#options.times.electionTimeoutMs;
+    const { raft } = this.#replica;
+    const writeOverdue = this.#replica.pendingWrites.pendingMs(now) > this.#options.times.electionTimeoutMs;
     if (writeOverdue && (!diskFull || raft.durableIndex < raft.commit)) return 'stalled';
     if (diskFull) return 'full';
     return now - this.#lastUnhealthyAt < DEGRADED_MS ? 'degraded' : 'healthy';

@@ -68,13 +68,13 @@ export class MultiRaft<Waiter> {
   #stopped = false;
 
   constructor(options: MultiRaftOptions) {
-    const { storage, times, id, metaGroupId, clock } = options;
+    const { storage, times, nodeId, metaGroupId, clock } = options;
     this.#options = options;
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
       if (afterPause)
         options.logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', {
-          node: id,
+          node: nodeId,
         });
       this.#tick(now, afterPause);
     });
@@ -88,11 +88,11 @@ export class MultiRaft<Waiter> {
         ...options,
         onMembershipStateChange: () => this.#onMembershipStateChange(),
         onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
-        term: () => this.metaGroup.raft.term,
+        term: () => this.metaReplica.raft.term,
         // Only a leader sends its log to peers, so only a leader enforces a feature level that is not committed yet.
-        level: () => (this.metaGroup.raft.role === 'leader' ? this.metaGroup.level : this.membership.conf.level),
-        knownMembers: () => this.metaGroup.knownMembers,
-        isLeader: () => this.metaGroup.raft.role === 'leader',
+        level: () => (this.metaReplica.raft.role === 'leader' ? this.metaReplica.level : this.membership.conf.level),
+        knownMembers: () => this.metaReplica.knownMembers,
+        isLeader: () => this.metaReplica.raft.role === 'leader',
       },
       recovery,
     );
@@ -110,7 +110,7 @@ export class MultiRaft<Waiter> {
       fail: (error) => this.fail(error),
     };
     this.#metaReplica = new Replica(this.#context, {
-      id: metaGroupId,
+      groupId: metaGroupId,
       recovery,
       membership: this.membership,
       onConfCommitted: (corrected) => this.#admission.onConfCommitted(corrected),
@@ -125,7 +125,7 @@ export class MultiRaft<Waiter> {
       requestTurn: () => this.requestTurn(),
       isRepairing: () => this.#admission.repair.phase !== 'intact',
     });
-    this.metaGroup.raft.setVotingEnabled(this.#admission.mayCampaign);
+    this.metaReplica.raft.setVotingEnabled(this.#admission.mayCampaign);
     this.#scheduler.open();
   }
 
@@ -150,18 +150,18 @@ export class MultiRaft<Waiter> {
   }
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  get metaGroup(): Replica<Waiter> {
+  get metaReplica(): Replica<Waiter> {
     return this.#metaReplica;
   }
 
   /** Returns the local replica of a group, or undefined if this node has none. */
-  find(group: number): Replica<Waiter> | undefined {
-    return this.#scheduler.find(group);
+  find(groupId: number): Replica<Waiter> | undefined {
+    return this.#scheduler.find(groupId);
   }
 
   /** Returns the snapshot manager of a group's local replica, or undefined if this node has none. */
-  snapshotsOf(group: number): SnapshotManager | undefined {
-    return this.#scheduler.find(group)?.snapshots;
+  snapshotsOf(groupId: number): SnapshotManager | undefined {
+    return this.#scheduler.find(groupId)?.snapshots;
   }
 
   /** All replicas on this node. */
@@ -216,18 +216,18 @@ export class MultiRaft<Waiter> {
     return this.#admission.membershipState;
   }
 
-  disconnectedFor(id: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
-    return this.#admission.peerTable.disconnectedFor(id);
+  disconnectedFor(node: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
+    return this.#admission.peerTable.disconnectedFor(node);
   }
 
   /** Returns the labels, such as the zone, with which a node was configured. */
   labelsOf(node: number): Labels {
-    return node === this.#options.id ? this.#options.labels : this.#admission.peerTable.infoOf(node).labels;
+    return node === this.#options.nodeId ? this.#options.labels : this.#admission.peerTable.infoOf(node).labels;
   }
 
   /** Returns the address at which a node serves clients, or an empty string if none is known. */
   clientAddressOf(node: number): string {
-    return (node === this.#options.id ? this.#admission : this.#admission.peerTable.infoOf(node)).clientAddress;
+    return (node === this.#options.nodeId ? this.#admission : this.#admission.peerTable.infoOf(node)).clientAddress;
   }
 
   /** Sets the address at which this node serves clients, and announces it to the peers. */
@@ -304,7 +304,7 @@ export class MultiRaft<Waiter> {
     if (this.failure !== null || this.#stopped) return;
     const rootCause = this.#options.storage.failure() ?? cause;
     const message = rootCause instanceof Error ? rootCause.message : String(rootCause);
-    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.id} has failed and stopped: ${message}`, {
+    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.nodeId} has failed and stopped: ${message}`, {
       cause: rootCause,
       outcome: 'unknown',
     });
@@ -368,8 +368,8 @@ export class MultiRaft<Waiter> {
     }
     const { phase } = this.#admission.repair;
     const canFinishRepair =
-      this.metaGroup.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
-    if (this.#admission.advanceRepair(this.metaGroup.raft, canFinishRepair))
+      this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
+    if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))
       this.#scheduler.schedule(this.#metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);
     // a request may be waiting for the updated shard map

@@ -31,13 +31,13 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
  */
 export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
-  const run = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
-  return run?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
+  const termRun = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
+  return termRun?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
 /** Converts the flat `termRuns` array into `[first index, term]` pairs, one for each term in the log. */
 function toPairs(flat: Float64Array): [number, number][] {
-  const out: [number, number][] = [];
-  for (let i = 0; i + 1 < flat.length; i += 2) out.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
-  return out;
+  const pairs: [number, number][] = [];
+  for (let i = 0; i + 1 < flat.length; i += 2) pairs.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
+  return pairs;
 }

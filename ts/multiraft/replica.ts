@@ -83,7 +83,7 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
 
 /** The initial state of a replica, and the hooks that persist its membership. */
 export interface ReplicaInit {
-  readonly id: number;
+  readonly groupId: number;
   readonly recovery: GroupRecovery;
   readonly membership: GroupMembers;
   /**
@@ -119,7 +119,7 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * `Waiter` is the service's type for a request that waits for the result of a proposal.
  */
 export class Replica<Waiter> implements AppendSource {
-  readonly id: number;
+  readonly groupId: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly proposals: Proposals<Waiter>;
@@ -140,12 +140,12 @@ export class Replica<Waiter> implements AppendSource {
   #snapshots: SnapshotManager | null = null;
   readonly #logTail: LogTail;
   readonly #leaderEntries: LeaderEntries;
-  readonly #inbound: InboundAppends;
+  readonly #inboundAppends: InboundAppends;
   readonly #writer: LogWriter;
   readonly #confEntries: ConfEntries;
   readonly #commitPiggyback: CommitPiggyback;
   readonly #compactor: LogCompactor<Waiter>;
-  readonly #health: DiskHealthMonitor<Waiter>;
+  readonly #diskHealth: DiskHealthMonitor<Waiter>;
   readonly #termGuard: TermGuard;
   readonly #initialCounts: EntryCounts;
   #listener: ReplicaListener<Waiter> | null = null;
@@ -156,12 +156,12 @@ export class Replica<Waiter> implements AppendSource {
   #lastRoleState = { role: '', term: 0, leader: 0 };
 
   constructor(context: NodeContext<Waiter>, init: ReplicaInit) {
-    const { id, membership, onConfCommitted } = init;
+    const { groupId, membership, onConfCommitted } = init;
     const { storage, network, limits, clock, bufferPool } = context;
-    this.id = id;
+    this.groupId = groupId;
     this.#context = context;
     this.#membership = membership;
-    const files = context.snapshotFiles(id, context.tags);
+    const files = context.snapshotFiles(groupId, context.tags);
     const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
     const confOptions = {
       membership,
@@ -180,7 +180,7 @@ export class Replica<Waiter> implements AppendSource {
     );
     this.applier = new Applier(
       storage.stateMachine,
-      id,
+      groupId,
       recovery.appliedIndex,
       limits,
       () => this.schedule(),
@@ -188,12 +188,17 @@ export class Replica<Waiter> implements AppendSource {
     );
     this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
     this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
-    this.#writer = new LogWriter(id, storage.log, this.#logTail, this.#confEntries, this.splits);
-    this.#inbound = new InboundAppends(storage.log, this.#logTail.stage, toBuildInfo(membership.build), bufferPool);
+    this.#writer = new LogWriter(groupId, storage.log, this.#logTail, this.#confEntries, this.splits);
+    this.#inboundAppends = new InboundAppends(
+      storage.log,
+      this.#logTail.stagingArea,
+      toBuildInfo(membership.build),
+      bufferPool,
+    );
     this.#createSnapshotManager = this.#snapshotManagerFactory(files, init);
     this.#compactor = new LogCompactor(this, context, () => this.#snapshots ?? NO_SNAPSHOT_RETENTION);
     this.#initialCounts = { committed: this.raft.commit, applied: recovery.appliedIndex };
-    this.#health = new DiskHealthMonitor(this, context);
+    this.#diskHealth = new DiskHealthMonitor(this, context);
     this.#termGuard = new TermGuard(clock, () => this.raft.term);
   }
 
@@ -213,7 +218,7 @@ export class Replica<Waiter> implements AppendSource {
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
-      needsInitialState: this.id !== metaGroupId,
+      needsInitialState: this.groupId !== metaGroupId,
       noopEntryBytes: recordBytes(this.#membership.noopPayload.length),
     };
   }
@@ -301,7 +306,7 @@ export class Replica<Waiter> implements AppendSource {
 
   /** True if the disk is full or stalled. */
   get isDiskUnhealthy(): boolean {
-    return this.#health.isUnhealthy;
+    return this.#diskHealth.isUnhealthy;
   }
 
   /** True if the whole log is committed, durable and applied, no work is pending, and the disk is healthy. */
@@ -319,9 +324,9 @@ export class Replica<Waiter> implements AppendSource {
       return false;
     if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
     const { network } = this.#context;
-    const { id, conf, lastIndex } = raft;
+    const { id: ownReplicaId, conf, lastIndex } = raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
-      member !== id &&
+      member !== ownReplicaId &&
       (!raft.hasAcknowledged(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
       network.connected(nodeOf(member));
     return !conf.allVoters.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
@@ -342,8 +347,8 @@ export class Replica<Waiter> implements AppendSource {
     const previous = this.#lastRoleState;
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
-      const { logger, id: node } = this.#context;
-      const groupField = this.id === this.#context.metaGroupId ? {} : { group: this.id };
+      const { logger, nodeId: node } = this.#context;
+      const groupField = this.groupId === this.#context.metaGroupId ? {} : { group: this.groupId };
       logger.info('role', { node, ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };
@@ -396,9 +401,9 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
-  transferLeadership(id: ReplicaId): boolean {
-    if (this.raft.canTransferLeadershipTo(id)) this.#listener?.beforeLeadershipTransfer();
-    return this.raft.transferLeadershipTo(id);
+  transferLeadership(transferee: ReplicaId): boolean {
+    if (this.raft.canTransferLeadershipTo(transferee)) this.#listener?.beforeLeadershipTransfer();
+    return this.raft.transferLeadershipTo(transferee);
   }
 
   /**
@@ -406,11 +411,15 @@ export class Replica<Waiter> implements AppendSource {
    * @param origin - The cause of the split. Default: an operator's request.
    * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
    */
-  split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'manual', limit: 0 }): string {
-    const problem = this.#leaderEntries.splitBlocker();
-    if (problem !== '' || this.#blockedReady !== null) return problem || 'the WAL write queue is full';
+  split(
+    key: Uint8Array,
+    childGroupId: number,
+    origin: ShardOrigin = { from: this.groupId, by: 'manual', limit: 0 },
+  ): string {
+    const blocker = this.#leaderEntries.splitBlocker();
+    if (blocker !== '' || this.#blockedReady !== null) return blocker || 'the WAL write queue is full';
     this.processReady(); // the no-op entry must come first
-    const refusal = this.#leaderEntries.proposeSplit(key, id, origin);
+    const refusal = this.#leaderEntries.proposeSplit(key, childGroupId, origin);
     if (refusal === '') this.schedule();
     return refusal;
   }
@@ -432,7 +441,7 @@ export class Replica<Waiter> implements AppendSource {
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
-    const message = this.#inbound.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
+    const message = this.#inboundAppends.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
     const problem = this.raft.validateMessage(message);
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
@@ -470,7 +479,7 @@ export class Replica<Waiter> implements AppendSource {
   /** Processes the WAL writes and applies that have completed since the last turn. */
   onProgress({ durableSeq, diskFull, applyCount }: StorageProgress): void {
     this.onDurable(durableSeq);
-    this.#health.onProgress(diskFull);
+    this.#diskHealth.onProgress(diskFull);
     if (this.applier.pollProgress(applyCount)) this.raft.onApplied(this.applier.applied);
   }
 
@@ -487,7 +496,7 @@ export class Replica<Waiter> implements AppendSource {
    * @param isAdmitted - False if this node may not participate in the cluster. The Raft core then does not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
-    if (!afterPause) this.#health.update(now, progress.diskFull);
+    if (!afterPause) this.#diskHealth.update(now, progress.diskFull);
     if (isAdmitted) this.raft.tick(afterPause);
     this.changes.tick();
     this.#compactor.maybeCompact(now, progress, false);
@@ -620,8 +629,8 @@ export class Replica<Waiter> implements AppendSource {
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
   endTurn(): void {
     if (this.#blockedReady !== null) return;
-    this.#logTail.stage.clear();
-    this.#inbound.clear();
+    this.#logTail.stagingArea.clear();
+    this.#inboundAppends.clear();
     this.proposals.clear();
   }
 
@@ -658,7 +667,7 @@ export class Replica<Waiter> implements AppendSource {
     return () =>
       new SnapshotManager({
         ...this.#context,
-        group: this.id,
+        group: this.groupId,
         raft: this.raft,
         applier: this.applier,
         files,
@@ -680,7 +689,9 @@ export class Replica<Waiter> implements AppendSource {
   /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
   get statusNote(): string {
     const statusNote = this.#snapshots?.receiver.statusNote ?? '';
-    return statusNote === '' || this.id === this.#context.metaGroupId ? statusNote : `shard ${this.id}: ${statusNote}`;
+    return statusNote === '' || this.groupId === this.#context.metaGroupId
+      ? statusNote
+      : `shard ${this.groupId}: ${statusNote}`;
   }
 
   /** Resets the replica after a snapshot has replaced its state machine and log. */

@@ -12,15 +12,15 @@ export type ResponseHandler = (status: number, bytes: Uint8Array, start: number,
  */
 export class RequestTags {
   readonly #handlers = new NumberMap<ResponseHandler>();
-  #next = 1;
+  #nextTag = 1;
 
   get count(): number {
     return this.#handlers.size;
   }
 
   register(handler: ResponseHandler): number {
-    while (this.#handlers.has(this.#next)) this.#advance();
-    const tag = this.#next;
+    while (this.#handlers.has(this.#nextTag)) this.#advance();
+    const tag = this.#nextTag;
     this.#advance();
     this.#handlers.add(tag, handler);
     return tag;
@@ -38,6 +38,6 @@ export class RequestTags {
   }
 
   #advance(): void {
-    this.#next = this.#next === 0xffff_ffff ? 1 : this.#next + 1;
+    this.#nextTag = this.#nextTag === 0xffff_ffff ? 1 : this.#nextTag + 1;
   }
 }

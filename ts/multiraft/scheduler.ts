@@ -57,46 +57,46 @@ export class Scheduler<Waiter> {
 
   constructor(options: SchedulerOptions<Waiter>) {
     this.#options = options;
-    const { id, metaReplica, network, clock, storage, nodes } = options;
-    this.#replicas.set(metaReplica.id, metaReplica);
-    this.shardMap = new ShardMapCache(id);
+    const { nodeId, metaReplica, network, clock, storage, nodes } = options;
+    this.#replicas.set(metaReplica.groupId, metaReplica);
+    this.shardMap = new ShardMapCache(nodeId);
     this.controlMessages = new ControlMessageSender(network, clock);
     const isConnected = (nodeId: number): boolean => network.connected(nodeId);
     this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
     this.quiescence.unquiesce(metaReplica);
     this.placementCommands = new PlacementCommandHandler(
-      metaReplica.id,
+      metaReplica.groupId,
       (groupId) => this.#replicas.get(groupId),
       (groupId) => this.shardMap.find(groupId) !== undefined,
       storage.stateMachine,
     );
     const connectedPeers = (): number[] => nodes().filter(isConnected);
     const { shardMap, controlMessages } = this;
-    const find = (group: number): Replica<Waiter> | undefined => this.#replicas.get(group);
+    const find = (groupId: number): Replica<Waiter> | undefined => this.#replicas.get(groupId);
     this.descriptorBroadcast = new DescriptorBroadcast({
-      id,
+      nodeId,
       shardMap,
       stateMachine: storage.stateMachine,
       controlMessages,
       connectedPeers,
       find,
     });
-    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.id, shardMap, controlMessages, connectedPeers });
-    const groups = (): Replica<Waiter>[] => [...this.all];
+    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.groupId, shardMap, controlMessages, connectedPeers });
+    const replicas = (): Replica<Waiter>[] => [...this.all];
     this.partitionDetector = new PartitionDetector({
-      id,
-      metaGroup: metaReplica,
+      nodeId,
+      metaReplica,
       controlMessages,
       network,
       logger: options.logger,
       nodes,
-      groups,
+      replicas,
     });
     this.lifecycle = new ReplicaLifecycle<Waiter>({
       ...options,
       controlMessages: this.controlMessages,
-      find: (group) => this.#replicas.get(group),
-      nodesOf: (group) => this.shardMap.nodesOf(group),
+      find: (groupId) => this.#replicas.get(groupId),
+      nodesOf: (groupId) => this.shardMap.nodesOf(groupId),
       onReplicaAdded: (replica) => this.#onReplicaAdded(replica),
       onReplicaRemoved: (replica) => this.#onReplicaRemoved(replica),
     });
@@ -121,8 +121,8 @@ export class Scheduler<Waiter> {
     return [...this.all].reduce(addEntryCounts, this.#removedEntryCounts);
   }
 
-  find(group: number): Replica<Waiter> | undefined {
-    return this.#replicas.get(group);
+  find(groupId: number): Replica<Waiter> | undefined {
+    return this.#replicas.get(groupId);
   }
 
   /** Adds the replica to the next turn, and requests that turn. */
@@ -155,7 +155,7 @@ export class Scheduler<Waiter> {
    */
   sendPlacementCommand(command: ControlMessage): void {
     const leader = this.shardMap.find(command.group)?.leader ?? 0;
-    if (leader === this.#options.id) this.placementCommands.handle(command);
+    if (leader === this.#options.nodeId) this.placementCommands.handle(command);
     else if (leader !== 0) this.controlMessages.send(leader, command);
     this.#options.requestTurn();
   }
@@ -229,7 +229,7 @@ export class Scheduler<Waiter> {
       try {
         bytes += (await replica.compact()).bytes;
       } catch (error) {
-        if (this.find(replica.id) === replica) failure ??= error;
+        if (this.find(replica.groupId) === replica) failure ??= error;
       }
     }
     if (failure !== undefined) throw failure;
@@ -252,33 +252,33 @@ export class Scheduler<Waiter> {
   #onSplitsApplied(children: readonly SplitChild[]): void {
     this.lifecycle.onSplitsApplied(children);
     const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
-    const present = [...changed].map((id) => this.#replicas.get(id));
+    const present = [...changed].map((groupId) => this.#replicas.get(groupId));
     this.descriptorBroadcast.onSplit(present.filter((replica): replica is Replica<Waiter> => replica !== undefined));
   }
 
   #onReplicaAdded(replica: Replica<Waiter>): void {
     const { conf, raft } = replica;
-    this.#replicas.set(replica.id, replica);
+    this.#replicas.set(replica.groupId, replica);
     this.quiescence.unquiesce(replica);
     if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
-    const index = replica.confIndex;
-    const groups = this.#replicas;
+    const initialConfIndex = replica.confIndex;
+    const replicas = this.#replicas;
     const child = {
       get hasCommitted() {
         // A replica is removed only by a membership change, so a removed child has also committed an entry.
-        return raft.commit > index || groups.get(replica.id) !== replica;
+        return raft.commit > initialConfIndex || replicas.get(replica.groupId) !== replica;
       },
     };
-    groups.get(conf.parent)?.splits.onChildCreated(child);
+    replicas.get(conf.parent)?.splits.onChildCreated(child);
   }
 
   #onReplicaRemoved(replica: Replica<Waiter>): void {
     for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
-    this.#replicas.delete(replica.id);
+    this.#replicas.delete(replica.groupId);
     this.#removedEntryCounts = addEntryCounts(this.#removedEntryCounts, replica);
     this.quiescence.remove(replica);
-    this.#options.diskHealthLog.onReplicaRemoved(replica.id);
-    this.descriptorBroadcast.onReplicaRemoved(replica.id);
+    this.#options.diskHealthLog.onReplicaRemoved(replica.groupId);
+    this.descriptorBroadcast.onReplicaRemoved(replica.groupId);
     this.#service?.onReplicaRemoved(replica);
   }
 }

@@ -21,7 +21,7 @@ export interface SharedResources {
   readonly diskHealthLog: DiskHealthLog;
 }
 
-export function createSharedResources({ id, clock, limits, logger }: MultiRaftOptions): SharedResources {
+export function createSharedResources({ nodeId, clock, limits, logger }: MultiRaftOptions): SharedResources {
   return {
     applyTimer: new CoalescingTimer(clock),
     commitNoticeTimer: new CoalescingTimer(clock),
@@ -30,6 +30,6 @@ export function createSharedResources({ id, clock, limits, logger }: MultiRaftOp
     laggingFollowers: new LaggingFollowers(limits.appendBytesMax),
     logUsage: new LogUsage(),
     snapshotTraffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
-    diskHealthLog: new DiskHealthLog(id, logger),
+    diskHealthLog: new DiskHealthLog(nodeId, logger),
   };
 }

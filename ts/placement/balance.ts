@@ -43,10 +43,10 @@ type HopsByNode = (Hop | null | undefined)[];
 //          Reusing a chain is safe, because it makes no other chain shorter.
 // Tested:  plan.test.ts, against all layouts of small clusters.
 /** Balances the resource over the healthy nodes with few moves. */
-export function balance({ all, healthy }: CandidateNodes, resource: BalancedResource): void {
+export function balance({ all: allNodes, healthy }: CandidateNodes, resource: BalancedResource): void {
   const subsets = [healthy];
   for (let subset = subsets.pop(); subset !== undefined; subset = subsets.pop()) {
-    const overloaded = balanceSubset(subset, resource, all.length);
+    const overloaded = balanceSubset(subset, resource, allNodes.length);
     if (overloaded.size === 0) continue;
     const isOverloaded = (node: CandidateNode): boolean => overloaded.has(node);
     subsets.push(

@@ -63,9 +63,9 @@ function createLocator(nodes: readonly PlanNode[]): (node: PlanNode) => Location
   }
   const idsByName = new Map<string, number>();
   const internName = (name: string): number => {
-    const number = idsByName.get(name) ?? idsByName.size;
-    idsByName.set(name, number);
-    return number;
+    const id = idsByName.get(name) ?? idsByName.size;
+    idsByName.set(name, id);
+    return id;
   };
   return (node) => {
     const machine = node.machine === '' ? `node ${node.id}` : `machine ${node.machine}`;

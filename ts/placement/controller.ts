@@ -17,9 +17,9 @@ export interface PlacementControllerDeps {
   readonly shardMap: ShardMapCache;
   readonly systemKeys: SystemKeys;
   /** The id of the meta group. */
-  readonly metaGroup: number;
+  readonly metaGroupId: number;
   /** Returns the configuration of the meta group. */
-  readonly conf: () => GroupConf;
+  readonly metaGroupConf: () => GroupConf;
   /** A split is rejected if it would give a node more shards than this. */
   readonly shardsPerNodeMax: number;
   /** Returns whether the key space has ever been split. */
@@ -44,7 +44,7 @@ interface PendingRequest {
   readonly isCallerWaiting: () => boolean;
   readonly done: (outcome: EraftError | Configuration) => void;
   /** For a split, the group id that was allocated for the new shard. Zero until then. */
-  childGroup: number;
+  childGroupId: number;
 }
 
 /**
@@ -91,7 +91,7 @@ export class PlacementController {
     const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'manual';
     return (
       this.#overrides.replicationFactor ??
-      Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.conf()).voters.length)
+      Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.metaGroupConf()).voters.length)
     );
   }
 
@@ -120,7 +120,7 @@ export class PlacementController {
       );
       return;
     }
-    this.#pendingRequests.push({ request, isCallerWaiting, done, childGroup: 0 });
+    this.#pendingRequests.push({ request, isCallerWaiting, done, childGroupId: 0 });
     this.#reconciledVersion = -1;
     this.#deps.scheduleTick();
   }
@@ -161,7 +161,7 @@ export class PlacementController {
    * and the planned placement. It does so periodically, and at once if a request is new or if the shard map has changed
    * while one is pending.
    */
-  tick(currentLayout: number): void {
+  tick(now: number): void {
     if (!this.#deps.isLeader()) {
       this.#state = 'idle';
       this.#moves.cancelAll();
@@ -169,11 +169,11 @@ export class PlacementController {
     }
     const { version } = this.#deps.shardMap;
     const isUrgent = this.hasPendingRequests && version !== this.#reconciledVersion;
-    if (this.#busy || (!isUrgent && currentLayout - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
-    this.#lastReconcileAt = currentLayout;
+    if (this.#busy || (!isUrgent && now - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
+    this.#lastReconcileAt = now;
     this.#reconciledVersion = version;
     this.#busy = true;
-    this.#reconcile(currentLayout)
+    this.#reconcile(now)
       .catch((error: unknown) => this.#deps.logger.warn('shard placement failed and will be retried', { error }))
       .finally(() => {
         this.#busy = false;
@@ -185,29 +185,26 @@ export class PlacementController {
     return this.#deps.isSharded();
   }
 
-  async #reconcile(currentLayout: number): Promise<void> {
+  async #reconcile(now: number): Promise<void> {
     if (this.#isSharded && (this.#state !== 'ready' || this.#overrides.needsReload)) await this.#load();
     if (this.#isSharded && !this.#deps.shardMap.isComplete) return;
     for (const pending of [...this.#pendingRequests]) await this.#processRequest(pending);
     if (!this.#isSharded || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
-    if (currentLayout - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
+    if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
-    const state = JSON.stringify([
+    const inputs = JSON.stringify([
       this.#deps.shardMap.version,
       this.#overrides,
       this.replicationFactor,
       this.#deps.nodes(),
     ]);
-    if (
-      state === this.#lastPlan.state &&
-      (this.#lastPlan.converged || currentLayout - this.#lastPlan.at < RESEND_INTERVAL_MS)
-    )
+    if (inputs === this.#lastPlan.state && (this.#lastPlan.converged || now - this.#lastPlan.at < RESEND_INTERVAL_MS))
       return;
-    this.#lastPlan = { state, at: currentLayout, converged: false };
-    const converged = this.#sendPlacementCommands(currentLayout);
+    this.#lastPlan = { state: inputs, at: now, converged: false };
+    const converged = this.#sendPlacementCommands(now);
     await this.#history.record(this.currentLayout.shards);
-    this.#lastPlan = { state, at: currentLayout, converged };
+    this.#lastPlan = { state: inputs, at: now, converged };
   }
 
   async #load(): Promise<void> {
@@ -337,7 +334,7 @@ export class PlacementController {
    * @throws {@link EraftError} if the shard must not be split automatically.
    */
   async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, conf, nodes, shardsPerNodeMax } = this.#deps;
+    const { shardMap, metaGroupConf, nodes, shardsPerNodeMax } = this.#deps;
     const key = base64ToLatin1Key(request.key);
     const shard = shardMap.shardOf(key || base64ToLatin1Key(request.start));
     if (shard === undefined) return false;
@@ -345,11 +342,11 @@ export class PlacementController {
     // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
     if (this.#pendingRequests.find((other) => other.request.type === 'autoSplit') !== pending) return false;
     const { shards } = shardMap;
-    const limits = effectiveSplitLimits(conf().splitLimits);
+    const limits = effectiveSplitLimits(metaGroupConf().splitLimits);
     const context = {
       shards,
       limits,
-      members: confStateOf(conf()),
+      members: confStateOf(metaGroupConf()),
       nodes: nodes(),
       replicationFactor: this.replicationFactor,
       overrides: this.#overrides,
@@ -365,20 +362,23 @@ export class PlacementController {
    *
    * @param autoSplit - The request that triggered an automatic split. Omitted for a manual split.
    */
-  async #split(pending: PendingRequest, key: string, cause?: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, metaGroup, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
+  async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
+    const { shardMap, metaGroupId, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
     const splitOrigin = (from: number) =>
-      cause && { end: base64ToLatin1Key(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
+      autoSplit && {
+        end: base64ToLatin1Key(autoSplit.end),
+        origin: { from, by: autoSplit.by, limit: autoSplit.limit },
+      };
     if (!this.#isSharded) {
-      sendCommand({ type: 'split', group: metaGroup, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroup) });
+      sendCommand({ type: 'split', group: metaGroupId, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroupId) });
       return false;
     }
     const shard = shardMap.shardOf(key);
     if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
     const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
     if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    if (pending.childGroup === 0) pending.childGroup = FIRST_SHARD + (await systemKeys.incrementCounter('groups'));
-    sendCommand({ type: 'split', group: shard.group, id: pending.childGroup, key, ...splitOrigin(shard.group) });
+    if (pending.childGroupId === 0) pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter('groups'));
+    sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
     return false;
   }
 
@@ -408,13 +408,13 @@ export class PlacementController {
   }
 
   #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
-    const targetNodes = this.#overrides.pinnedNodes.get(group);
+    const pinnedNodes = this.#overrides.pinnedNodes.get(group);
     return {
       shard: group,
       start: Buffer.from(start, 'latin1').toString('base64'),
       end: Buffer.from(end, 'latin1').toString('base64'),
-      ...{ nodes, learners, leader, bytes, origin, pinned: targetNodes !== undefined },
-      wanted: targetNodes ?? [],
+      ...{ nodes, learners, leader, bytes, origin, pinned: pinnedNodes !== undefined },
+      wanted: pinnedNodes ?? [],
       wantedLeader: this.#overrides.preferredLeaders.get(group),
     };
   }

@@ -51,23 +51,23 @@ export class LayoutHistory {
 
   async load(): Promise<void> {
     this.#shards.clear();
-    const [last] = (await this.#systemKeys.scan(LAYOUT_PREFIX, 1, true)).keys();
-    this.#latestNumber = last === undefined ? 0 : Number(last.slice(LAYOUT_PREFIX.length));
-    for (const [shard, latestNumber, latestJson] of await this.#scanVersions()) {
-      this.#shards.set(shard, { layoutNumbers: [...this.#layoutNumbersOf(shard), latestNumber], latestJson });
+    const [lastKey] = (await this.#systemKeys.scan(LAYOUT_PREFIX, 1, true)).keys();
+    this.#latestNumber = lastKey === undefined ? 0 : Number(lastKey.slice(LAYOUT_PREFIX.length));
+    for (const [shard, layoutNumber, latestJson] of await this.#scanVersions()) {
+      this.#shards.set(shard, { layoutNumbers: [...this.#layoutNumbersOf(shard), layoutNumber], latestJson });
     }
   }
 
   /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
-  async read(latestNumber: number): Promise<Configuration | null> {
-    if (latestNumber < 1 || latestNumber > this.#latestNumber || latestNumber <= this.#latestNumber - LAYOUTS_KEPT)
+  async read(layoutNumber: number): Promise<Configuration | null> {
+    if (layoutNumber < 1 || layoutNumber > this.#latestNumber || layoutNumber <= this.#latestNumber - LAYOUTS_KEPT)
       return null;
-    const found = new Map<number, string>();
+    const jsonByShard = new Map<number, string>();
     for (const [shard, changedIn, json] of await this.#scanVersions())
-      if (changedIn <= latestNumber) found.set(shard, json);
-    const start = ({ start: key }: ShardInfo): Buffer => Buffer.from(key, 'base64');
-    const shards = [...found.values()].map((json) => JSON.parse(json) as ShardInfo);
-    return { number: latestNumber, shards: shards.sort((a, b) => Buffer.compare(start(a), start(b))) };
+      if (changedIn <= layoutNumber) jsonByShard.set(shard, json);
+    const startKeyOf = ({ start: key }: ShardInfo): Buffer => Buffer.from(key, 'base64');
+    const shards = [...jsonByShard.values()].map((json) => JSON.parse(json) as ShardInfo);
+    return { number: layoutNumber, shards: shards.sort((a, b) => Buffer.compare(startKeyOf(a), startKeyOf(b))) };
   }
 
   /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
@@ -77,20 +77,20 @@ export class LayoutHistory {
       .filter(([shard, json]) => this.#shards.get(shard)?.latestJson !== json)
       .slice(0, SHARDS_PER_WRITE_MAX);
     if (changed.length === 0) return;
-    const latestNumber = this.#latestNumber + 1;
-    const layoutKey = LAYOUT_PREFIX + zeroPad(latestNumber);
+    const newNumber = this.#latestNumber + 1;
+    const layoutKey = LAYOUT_PREFIX + zeroPad(newNumber);
     const commands: SystemCommand[] = [
       { put: layoutKey, value: '' },
-      { delete: LAYOUT_PREFIX + zeroPad(latestNumber - LAYOUTS_KEPT) },
+      { delete: LAYOUT_PREFIX + zeroPad(newNumber - LAYOUTS_KEPT) },
     ];
     const updated = new Map<number, ShardVersions>();
     for (const [shard, latestJson] of changed) {
-      const layoutNumbers = [...this.#layoutNumbersOf(shard), latestNumber];
+      const layoutNumbers = [...this.#layoutNumbersOf(shard), newNumber];
       // A version is obsolete if the next version already covers the oldest retained layout.
       const isObsolete = (_: number, i: number): boolean =>
-        (layoutNumbers[i + 1] ?? latestNumber + 1) <= latestNumber - LAYOUTS_KEPT + 1;
+        (layoutNumbers[i + 1] ?? newNumber + 1) <= newNumber - LAYOUTS_KEPT + 1;
       const obsolete = layoutNumbers.filter(isObsolete).slice(0, PRUNED_PER_CHANGE_MAX);
-      commands.push({ put: shardVersionKey(shard, latestNumber), value: latestJson });
+      commands.push({ put: shardVersionKey(shard, newNumber), value: latestJson });
       commands.push(...obsolete.map((old) => ({ delete: shardVersionKey(shard, old) })));
       updated.set(shard, { layoutNumbers: layoutNumbers.slice(obsolete.length), latestJson });
     }
@@ -98,11 +98,11 @@ export class LayoutHistory {
       await this.load(); // Another controller has written this layout number.
       return;
     }
-    this.#latestNumber = latestNumber;
+    this.#latestNumber = newNumber;
     for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
       const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
       this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
-        configuration: latestNumber,
+        configuration: newNumber,
         shard,
         nodes,
         learners,
@@ -120,12 +120,12 @@ export class LayoutHistory {
   async #scanVersions(): Promise<readonly (readonly [shard: number, layoutNumber: number, json: string])[]> {
     const stored = [...(await this.#systemKeys.scan(SHARD_PREFIX))];
     return stored.map(([key, json]) => {
-      const [, shard, latestNumber] = key.split('/');
-      return [Number(shard), Number(latestNumber), json];
+      const [, shard, layoutNumber] = key.split('/');
+      return [Number(shard), Number(layoutNumber), json];
     });
   }
 }
 
-function shardVersionKey(shard: number, number: number): string {
-  return `${SHARD_PREFIX}${String(shard).padStart(10, '0')}/${zeroPad(number)}`;
+function shardVersionKey(shard: number, layoutNumber: number): string {
+  return `${SHARD_PREFIX}${String(shard).padStart(10, '0')}/${zeroPad(layoutNumber)}`;
 }

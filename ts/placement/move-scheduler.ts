@@ -88,7 +88,7 @@ export class MoveScheduler {
     const isProgressing = (group: number, move: Move): boolean =>
       groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     for (const [group, to] of placements) {
-      const progressing = [...this.#activeMoves].filter(([other, move]) => isProgressing(other, move));
+      const progressing = [...this.#activeMoves].filter(([otherGroup, move]) => isProgressing(otherGroup, move));
       const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []); // An active move keeps its start time.
       // A shard with learners is already partly moved, so it may continue regardless of the limit.
       if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group)))

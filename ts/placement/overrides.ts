@@ -64,17 +64,17 @@ class FencedWriter {
 
 /** One kind of override, stored as one system key per shard and cached in memory. */
 class PerShardOverrides<T> {
-  readonly #systemKeys: FencedWriter;
+  readonly #writer: FencedWriter;
   readonly #prefix: string;
   readonly #byGroup = new Map<number, T>();
 
-  constructor(systemKeys: FencedWriter, prefix: string) {
-    this.#systemKeys = systemKeys;
+  constructor(writer: FencedWriter, prefix: string) {
+    this.#writer = writer;
     this.#prefix = prefix;
   }
 
   async load(): Promise<void> {
-    const stored = await this.#systemKeys.scan(this.#prefix);
+    const stored = await this.#writer.scan(this.#prefix);
     this.#byGroup.clear();
     for (const [key, value] of stored)
       this.#byGroup.set(Number(key.slice(this.#prefix.length)), JSON.parse(value) as T);
@@ -88,7 +88,7 @@ class PerShardOverrides<T> {
   async set(group: number, override: T): Promise<boolean> {
     const json = JSON.stringify(override);
     if (json === JSON.stringify(this.#byGroup.get(group))) return false;
-    await this.#systemKeys.write([{ put: this.#prefix + group, value: json }]);
+    await this.#writer.write([{ put: this.#prefix + group, value: json }]);
     this.#byGroup.set(group, override);
     return true;
   }
@@ -96,7 +96,7 @@ class PerShardOverrides<T> {
   async removeWhere(predicate: (group: number, override: T) => boolean): Promise<void> {
     const removed = [...this.#byGroup].filter(([group, override]) => predicate(group, override));
     if (removed.length === 0) return;
-    await this.#systemKeys.write(removed.map(([group]) => ({ delete: this.#prefix + group })));
+    await this.#writer.write(removed.map(([group]) => ({ delete: this.#prefix + group })));
     for (const [group] of removed) this.#byGroup.delete(group);
   }
 
@@ -114,13 +114,13 @@ export class PlacementOverrides {
   readonly pinnedNodes: PerShardOverrides<readonly number[]>;
   /** The node that should lead each shard whenever it can. */
   readonly preferredLeaders: PerShardOverrides<number>;
-  readonly #systemKeys: FencedWriter;
+  readonly #writer: FencedWriter;
   #replicationFactor: number | undefined;
 
   constructor(systemKeys: SystemKeys) {
-    this.#systemKeys = new FencedWriter(systemKeys);
-    this.pinnedNodes = new PerShardOverrides(this.#systemKeys, 'pin/');
-    this.preferredLeaders = new PerShardOverrides(this.#systemKeys, 'leader/');
+    this.#writer = new FencedWriter(systemKeys);
+    this.pinnedNodes = new PerShardOverrides(this.#writer, 'pin/');
+    this.preferredLeaders = new PerShardOverrides(this.#writer, 'leader/');
   }
 
   /** The number of replicas for unpinned shards, or undefined if no operator has set it. */
@@ -130,20 +130,20 @@ export class PlacementOverrides {
 
   /** True after a failed write, until the next `load`. */
   get needsReload(): boolean {
-    return this.#systemKeys.needsReload;
+    return this.#writer.needsReload;
   }
 
   async load(): Promise<void> {
-    await this.#systemKeys.fenceEarlierWrites();
+    await this.#writer.fenceEarlierWrites();
     await this.pinnedNodes.load();
     await this.preferredLeaders.load();
     this.#replicationFactor =
-      Number((await this.#systemKeys.scan(REPLICATION_FACTOR_KEY)).get(REPLICATION_FACTOR_KEY)) || undefined;
+      Number((await this.#writer.scan(REPLICATION_FACTOR_KEY)).get(REPLICATION_FACTOR_KEY)) || undefined;
   }
 
   async setReplicationFactor(count: number): Promise<void> {
     if (this.#replicationFactor !== count)
-      await this.#systemKeys.write([{ put: REPLICATION_FACTOR_KEY, value: `${count}` }]);
+      await this.#writer.write([{ put: REPLICATION_FACTOR_KEY, value: `${count}` }]);
     this.#replicationFactor = count;
   }
 

@@ -78,10 +78,10 @@ export class ReplicaBalance implements BalancedResource {
   #visitZones(unvisited: CandidateNode[][], target: TargetPlacement, from: CandidateNode, visit: MoveVisitor): boolean {
     const currentPenalty = colocationPenalty(from, target.nodes, from);
     for (let i = unvisited.length - 1; i >= 0; i--) {
-      const zone = unvisited[i] ?? [];
-      if (countInZone(zone[0]?.zone, target.nodes, from) > currentPenalty) continue;
+      const zoneNodes = unvisited[i] ?? [];
+      if (countInZone(zoneNodes[0]?.zone, target.nodes, from) > currentPenalty) continue;
       const ineligible: CandidateNode[] = [];
-      for (const to of zone) {
+      for (const to of zoneNodes) {
         if (!this.canMove(target, from, to)) ineligible.push(to);
         else if (visit(target, to)) return true;
       }

@@ -26,16 +26,16 @@ export class TargetPlacement {
   #leader: CandidateNode | null = null;
   #leaderCandidates = NO_NODES;
 
-  constructor(shard: PlanShard, cluster: CandidateNodes, replicationFactor: number) {
+  constructor(shard: PlanShard, candidates: CandidateNodes, replicationFactor: number) {
     this.shard = shard;
-    this.currentNodes = cluster.find(shard.nodes);
+    this.currentNodes = candidates.find(shard.nodes);
     const requested =
       shard.pinned === null
         ? this.currentNodes.filter(({ id }) => id === shard.preferredLeader)
-        : cluster.find(shard.pinned);
+        : candidates.find(shard.pinned);
     this.pinned = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
     const isFullyPinned = this.pinned.length > 0 && this.pinned.length === new Set(shard.pinned).size;
-    const availableCount = cluster.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
+    const availableCount = candidates.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
     // A pin determines the number of replicas, unless one of its nodes is unusable. Then the replication factor
     // applies.
     this.replicaCount = isFullyPinned
@@ -61,21 +61,21 @@ export class TargetPlacement {
   }
 
   /** Chooses `replicaCount` nodes that are spread as widely as possible, with as few new nodes as possible. */
-  chooseNodes(cluster: CandidateNodes): void {
+  chooseNodes(candidates: CandidateNodes): void {
     while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
-    while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, cluster.bestAddition(this.#nodes));
-    while (totalColocationPenalty(this.#nodes) > cluster.minColocationPenalty(this.replicaCount)) {
-      if (!this.#improveSpread(cluster)) return;
+    while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, candidates.bestAddition(this.#nodes));
+    while (totalColocationPenalty(this.#nodes) > candidates.minColocationPenalty(this.replicaCount)) {
+      if (!this.#improveSpread(candidates)) return;
     }
   }
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
-  #improveSpread(cluster: CandidateNodes): boolean {
+  #improveSpread(candidates: CandidateNodes): boolean {
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {
       const others = this.#nodes.filter((node) => node !== from);
-      const to = cluster.bestAddition(others);
+      const to = candidates.bestAddition(others);
       const gain = to === undefined ? 0 : colocationPenalty(from, others) - colocationPenalty(to, others);
       if (to === undefined || gain <= bestGain) continue;
       bestGain = gain;
@@ -100,14 +100,14 @@ export class TargetPlacement {
    */
   #removalCandidates(): readonly CandidateNode[] {
     const nodes = this.#nodes;
-    const leads = (node: CandidateNode): number => Number(node.id === this.shard.leader);
+    const leaderRank = (node: CandidateNode): number => Number(node.id === this.shard.leader);
     return nodes
       .filter((node) => !this.pinned.includes(node))
       .sort(
         (a, b) =>
           colocationPenalty(b, nodes, b) - colocationPenalty(a, nodes, a) ||
           Number(a.isHealthy) - Number(b.isHealthy) ||
-          leads(a) - leads(b) ||
+          leaderRank(a) - leaderRank(b) ||
           b.replicaCount - a.replicaCount,
       );
   }
@@ -125,14 +125,14 @@ export class TargetPlacement {
     this.#leaderCandidates = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
     const preferred = this.#leaderCandidates.find((candidate) => candidate.id === this.shard.preferredLeader);
     if (preferred !== undefined) this.#leaderCandidates = [preferred];
-    let next = preferred ?? kept.find((node) => node.id === this.shard.leader);
-    if (next === undefined) {
+    let chosen = preferred ?? kept.find((node) => node.id === this.shard.leader);
+    if (chosen === undefined) {
       const eligible =
         this.#leaderCandidates.length > 0 ? this.#leaderCandidates : kept.filter((node) => node.isHealthy);
       for (const candidate of eligible)
-        if (next === undefined || candidate.leaderCount < next.leaderCount) next = candidate;
+        if (chosen === undefined || candidate.leaderCount < chosen.leaderCount) chosen = candidate;
     }
-    if (next !== undefined) this.setLeader(next);
+    if (chosen !== undefined) this.setLeader(chosen);
   }
 
   setLeader(node: CandidateNode): void {

@@ -6,7 +6,7 @@ import { malformed, TableReader } from './table-reader.js';
 
 export interface BackupRequest {
   /** A random id below 2^53 that the client chose for this backup. */
-  readonly backup: number;
+  readonly backupId: number;
   /** The node that creates the backup. Zero selects the node that receives this request. */
   readonly node: number;
   /** Counts from 0. The last index may be repeated if its response was lost. */
@@ -28,12 +28,12 @@ export interface BackupReply {
 }
 
 export function encodeBackupRequest(
-  { backup, node, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest,
+  { backupId, node, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest,
   group = META_GROUP,
 ): Uint8Array {
   const builder = new Builder(64);
   wire.BackupRequest.startBackupRequest(builder);
-  wire.BackupRequest.addBackup(builder, BigInt(backup));
+  wire.BackupRequest.addBackup(builder, BigInt(backupId));
   wire.BackupRequest.addNode(builder, node);
   wire.BackupRequest.addChunkIndex(builder, chunkIndex);
   wire.BackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
@@ -43,17 +43,17 @@ export function encodeBackupRequest(
 
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
   const table = new TableReader(body);
-  return { backup: table.u64(0), node: table.u32(1), chunkIndex: table.u32(2), crossShardSnapshotId: table.u64(3) };
+  return { backupId: table.u64(0), node: table.u32(1), chunkIndex: table.u32(2), crossShardSnapshotId: table.u64(3) };
 }
 
-export function encodeBackupReply(reply: BackupReply, group: number, request: number): Uint8Array {
+export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
   const builder = new Builder(reply.data.length + 64);
   const data = wire.BackupReply.createDataVector(builder, reply.data);
   wire.BackupReply.startBackupReply(builder);
   wire.BackupReply.addNode(builder, reply.node);
   wire.BackupReply.addData(builder, data);
   builder.finish(wire.BackupReply.endBackupReply(builder));
-  return encodeFrame(FRAME.backupChunk, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.backupChunk, group, requestId, 0, builder.asUint8Array());
 }
 
 /** Decodes a reply. `data` shares memory with `body`. */
@@ -81,10 +81,10 @@ export interface Compaction {
 }
 
 /** @param jobId - Identifies the compaction. The client repeats the request with the same id to poll its progress. */
-export function encodeCompactRequest(job: number): Uint8Array {
+export function encodeCompactRequest(jobId: number): Uint8Array {
   const builder = new Builder(64);
   wire.CompactRequest.startCompactRequest(builder);
-  wire.CompactRequest.addJob(builder, BigInt(job));
+  wire.CompactRequest.addJob(builder, BigInt(jobId));
   builder.finish(wire.CompactRequest.endCompactRequest(builder));
   return encodeFrame(FRAME.compact, META_GROUP, 0, 0, builder.asUint8Array());
 }
@@ -93,13 +93,13 @@ export function decodeCompactRequest(body: Uint8Array): number {
   return new TableReader(body).u64(0);
 }
 
-export function encodeCompactReply(compactions: readonly Compaction[], group: number, request: number): Uint8Array {
+export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {
   const builder = new Builder(256);
   const json = builder.createString(JSON.stringify(compactions));
   wire.CompactReply.startCompactReply(builder);
   wire.CompactReply.addJson(builder, json);
   builder.finish(wire.CompactReply.endCompactReply(builder));
-  return encodeFrame(FRAME.compactReply, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.compactReply, group, requestId, 0, builder.asUint8Array());
 }
 
 const JSON_BYTES_MAX = 1024 * 1024;

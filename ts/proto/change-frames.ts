@@ -12,8 +12,8 @@ import { malformed, readU64, TableReader } from './table-reader.js';
 /** Change kinds. `touch` changes only a key's TTL, and `message` is a Redis pub/sub message. */
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
-const HEADER_BYTES = 24;
-const CLUSTER_DIGITS = 32;
+const CHANGE_HEADER_BYTES = 24;
+const CLUSTER_ID_DIGITS = 32;
 
 /** A position in the change log of one group. */
 export interface ChangeLogPosition {
@@ -80,15 +80,15 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
     pageBytes: table.u32(5),
     keysOnly: table.bool(6),
     longPoll: table.bool(7),
-    cluster: table.string(8, CLUSTER_DIGITS),
+    cluster: table.string(8, CLUSTER_ID_DIGITS),
   };
 }
 
 /** Encodes an empty page, which reports that nothing has changed up to `position`. */
-export function encodeNoChanges(position: number, group: number, request: number): Uint8Array {
+export function encodeNoChanges(position: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
   builder.finish(WirePage.createChangePage(builder, BigInt(position), BigInt(position), 0, 0));
-  return encodeFrame(FRAME.changes, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.changes, group, requestId, 0, builder.asUint8Array());
 }
 
 /**
@@ -125,7 +125,7 @@ export class ChangeReader {
   next(): boolean {
     if (this.valueEnd === this.#pageEnd) return false;
     this.#headerStart = this.valueEnd;
-    this.keyStart = this.#headerStart + HEADER_BYTES;
+    this.keyStart = this.#headerStart + CHANGE_HEADER_BYTES;
     if (this.keyStart > this.#pageEnd) throw malformed('truncated change header');
     this.valueStart = this.keyStart + u16At(this.#body, this.#headerStart + 2);
     this.valueEnd = this.valueStart + u32At(this.#body, this.#headerStart + 4);
@@ -163,7 +163,7 @@ export function decodeChangeLogEnd(
   position: number,
   value: Uint8Array,
 ): ChangeLogPosition & { readonly end: Uint8Array } {
-  const endKeyOffset = 4 + CLUSTER_DIGITS / 2;
+  const endKeyOffset = 4 + CLUSTER_ID_DIGITS / 2;
   if (value.length < endKeyOffset) throw malformed('truncated change log position');
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   const end = new Uint8Array(value.subarray(endKeyOffset));

@@ -68,7 +68,7 @@ const HEADERS_OFFSET = 72;
 const SECRET_OFFSET = 48;
 const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
 /** The size of an empty batch, without the frame header. */
-export const BATCH_BYTES_EMPTY = HEADERS_OFFSET + 4;
+export const EMPTY_BATCH_BYTES = HEADERS_OFFSET + 4;
 
 const TWO_POW_32 = 0x1_0000_0000;
 const NO_BYTES = new Uint8Array(0);
@@ -81,16 +81,16 @@ export interface BatchPosition {
 
 /** Accumulates encoded commands until they are copied into one or more frames. */
 export class CommandBuffer {
-  readonly #words = new Uint32Buffer(8 * HEADER_WORDS);
+  readonly #headerWords = new Uint32Buffer(8 * HEADER_WORDS);
   readonly #data = new ByteBuffer(1024);
 
   get allocatedBytes(): number {
-    return this.#words.allocatedBytes + this.#data.allocatedBytes;
+    return this.#headerWords.allocatedBytes + this.#data.allocatedBytes;
   }
 
   /** The number of command headers, including those of sub-commands. */
   get headerCount(): number {
-    return this.#words.length / HEADER_WORDS;
+    return this.#headerWords.length / HEADER_WORDS;
   }
 
   get dataBytes(): number {
@@ -99,7 +99,7 @@ export class CommandBuffer {
 
   /** The size of a CommandBatch that holds all buffered commands. */
   get batchBytes(): number {
-    return BATCH_BYTES_EMPTY + this.#words.length * 4 + this.#data.length;
+    return EMPTY_BATCH_BYTES + this.#headerWords.length * 4 + this.#data.length;
   }
 
   /**
@@ -111,8 +111,8 @@ export class CommandBuffer {
   add(kind: number, flags: number, parts: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
     const keyBytes = this.#data.append(key);
     const valueBytes = this.#data.append(value);
-    const offset = this.#words.length;
-    const words = this.#words.reserve(HEADER_WORDS);
+    const offset = this.#headerWords.length;
+    const words = this.#headerWords.reserve(HEADER_WORDS);
     const high = number === 0 ? 0 : Math.floor(number / TWO_POW_32);
     words[offset] = kind | (flags << 8) | (parts << 16);
     words[offset + 1] = keyBytes;
@@ -120,16 +120,16 @@ export class CommandBuffer {
     words[offset + 3] = 0;
     words[offset + 4] = number - high * TWO_POW_32;
     words[offset + 5] = high;
-    this.#words.length = offset + HEADER_WORDS;
+    this.#headerWords.length = offset + HEADER_WORDS;
   }
 
   /** Returns the key length of the most recently added command. */
   lastKeyBytes(): number {
-    return this.#words.reserve(0)[this.#words.length - HEADER_WORDS + 1] ?? 0;
+    return this.#headerWords.reserve(0)[this.#headerWords.length - HEADER_WORDS + 1] ?? 0;
   }
 
   lastValueBytes(): number {
-    return this.#words.reserve(0)[this.#words.length - HEADER_WORDS + 2] ?? 0;
+    return this.#headerWords.reserve(0)[this.#headerWords.length - HEADER_WORDS + 2] ?? 0;
   }
 
   mark(): BatchPosition {
@@ -138,7 +138,7 @@ export class CommandBuffer {
 
   /** Discards everything that was added after the given position. */
   rollBack(headerCount: number, dataBytes: number): void {
-    this.#words.length = headerCount * HEADER_WORDS;
+    this.#headerWords.length = headerCount * HEADER_WORDS;
     this.#data.length = dataBytes;
   }
 
@@ -147,7 +147,7 @@ export class CommandBuffer {
   }
 
   copyHeaders(frame: Uint8Array, offset: number, from: number, to: number): number {
-    return this.#words.copyTo(frame, offset, from * HEADER_WORDS, to * HEADER_WORDS);
+    return this.#headerWords.copyTo(frame, offset, from * HEADER_WORDS, to * HEADER_WORDS);
   }
 
   copyData(frame: Uint8Array, offset: number, from: number, to: number): number {
@@ -161,18 +161,18 @@ export class CommandBuffer {
  */
 export function allocateWriteFrame(headerCount: number, dataBytes: number): Buffer {
   const frame = Buffer.allocUnsafe(
-    FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headerCount * COMMAND_HEADER_BYTES + dataBytes,
+    FRAME_HEADER_BYTES + EMPTY_BATCH_BYTES + headerCount * COMMAND_HEADER_BYTES + dataBytes,
   );
-  const body = FRAME_HEADER_BYTES;
-  frame.fill(0, 0, body + HEADERS_OFFSET);
-  frame.writeUInt32LE(20, body);
-  writeVtable(frame, body + 4);
-  frame.writeInt32LE(16, body + 20);
-  frame.writeUInt32LE(HEADERS_OFFSET - 4 - 56, body + 56);
+  const bodyOffset = FRAME_HEADER_BYTES;
+  frame.fill(0, 0, bodyOffset + HEADERS_OFFSET);
+  frame.writeUInt32LE(20, bodyOffset);
+  writeVtable(frame, bodyOffset + 4);
+  frame.writeInt32LE(16, bodyOffset + 20);
+  frame.writeUInt32LE(HEADERS_OFFSET - 4 - 56, bodyOffset + 56);
   const dataOffset = HEADERS_OFFSET + headerCount * COMMAND_HEADER_BYTES;
-  frame.writeUInt32LE(dataOffset - 60, body + 60);
-  frame.writeUInt32LE(headerCount, body + HEADERS_OFFSET - 4);
-  frame.writeUInt32LE(dataBytes, body + dataOffset);
+  frame.writeUInt32LE(dataOffset - 60, bodyOffset + 60);
+  frame.writeUInt32LE(headerCount, bodyOffset + HEADERS_OFFSET - 4);
+  frame.writeUInt32LE(dataBytes, bodyOffset + dataOffset);
   return frame;
 }
 
@@ -225,11 +225,11 @@ export function stampSession(frame: Buffer, session: SessionCredentials, sequenc
 export function stampRequest(
   frame: Uint8Array,
   kind: number,
-  request: number,
+  requestId: number,
   deadlineMs: number,
   group = META_GROUP,
 ): void {
-  writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
+  writeFrameHeader(frame, 0, kind, group, requestId, deadlineMs);
 }
 
 /** Encodes a write frame that has one command and no session. */

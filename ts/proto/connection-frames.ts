@@ -135,12 +135,12 @@ export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: s
   return table.bool(3) ? { ...leader, removed: true } : leader;
 }
 
-export function encodeCloseReadSnapshot(snapshot: number, group: number, request: number): Uint8Array {
+export function encodeCloseReadSnapshot(snapshotId: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
   wire.CloseReadSnapshot.startCloseReadSnapshot(builder);
-  wire.CloseReadSnapshot.addSnapshot(builder, BigInt(snapshot));
+  wire.CloseReadSnapshot.addSnapshot(builder, BigInt(snapshotId));
   builder.finish(wire.CloseReadSnapshot.endCloseReadSnapshot(builder));
-  return encodeFrame(FRAME.closeReadSnapshot, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.closeReadSnapshot, group, requestId, 0, builder.asUint8Array());
 }
 
 /**
@@ -151,13 +151,13 @@ export function decodeCloseReadSnapshot(body: Uint8Array): number {
 }
 
 /** @param json - A serialized `ClusterStatus` (see status.ts). */
-export function encodeStatusReply(json: string, group: number, request: number): Uint8Array {
+export function encodeStatusReply(json: string, group: number, requestId: number): Uint8Array {
   const builder = new Builder(json.length + 64);
   const jsonOffset = builder.createString(json);
   wire.StatusReply.startStatusReply(builder);
   wire.StatusReply.addJson(builder, jsonOffset);
   builder.finish(wire.StatusReply.endStatusReply(builder));
-  return encodeFrame(FRAME.statusReply, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.statusReply, group, requestId, 0, builder.asUint8Array());
 }
 
 export function decodeStatusReply(body: Uint8Array): string {
@@ -168,7 +168,7 @@ export function decodeStatusReply(body: Uint8Array): string {
 const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'unknown'];
 
 /** Encodes the error response to a request. The error's `cause` is not sent. */
-export function encodeError(error: EraftError, group: number, request: number): Uint8Array {
+export function encodeError(error: EraftError, group: number, requestId: number): Uint8Array {
   const builder = new Builder(256);
   const message = builder.createString(truncateMessage(error.message));
   const address = builder.createString(error.leader?.address ?? '');
@@ -182,7 +182,7 @@ export function encodeError(error: EraftError, group: number, request: number): 
   wire.ErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
   wire.ErrorReply.addShard(builder, error.shard ?? 0);
   builder.finish(wire.ErrorReply.endErrorReply(builder));
-  return encodeFrame(FRAME.error, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.error, group, requestId, 0, builder.asUint8Array());
 }
 
 /**

@@ -98,7 +98,7 @@ export type ControlMessage =
   | { readonly type: 'transferLeadership'; readonly group: number; readonly node: number };
 
 const MESSAGES_PER_FRAME_MAX = 4_096;
-const FRAME_BYTES = 1024 * 1024;
+const FRAME_TARGET_BYTES = 1024 * 1024;
 const CONF_LENGTH_MAX = 96 * 1024;
 const KEY_LENGTH_MAX = 4_096;
 const NODES_MAX = 128;
@@ -111,7 +111,7 @@ export function encodeControlMessages(messages: readonly ControlMessage[]): read
   let length = 0;
   for (const message of messages) {
     const json = JSON.stringify(message);
-    if (serialized.length === MESSAGES_PER_FRAME_MAX || (length > 0 && length + json.length > FRAME_BYTES)) {
+    if (serialized.length === MESSAGES_PER_FRAME_MAX || (length > 0 && length + json.length > FRAME_TARGET_BYTES)) {
       frames.push(buildFrame(serialized));
       serialized = [];
       length = 0;

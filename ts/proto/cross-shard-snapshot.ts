@@ -110,8 +110,8 @@ export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSna
 }
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
-export function encodeCrossShardSnapshot(snapshot: CrossShardSnapshot, group: number, request: number): Uint8Array {
-  return checkFrameSize(encodeJson(snapshot, FRAME.crossShardSnapshotReply, group, request));
+export function encodeCrossShardSnapshot(snapshot: CrossShardSnapshot, group: number, requestId: number): Uint8Array {
+  return checkFrameSize(encodeJson(snapshot, FRAME.crossShardSnapshotReply, group, requestId));
 }
 
 /** @throws ERAFT_BAD_REQUEST */

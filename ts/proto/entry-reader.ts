@@ -21,7 +21,7 @@ export class EntryReader {
   readonly #table: TableReader;
   readonly #entries: Span;
   readonly #copier: SliceCopier;
-  #next = 0;
+  #nextIndex = 0;
   #keyLengthAndFlags = 0;
   #valueBytes = 0;
   #keyOffset: number;
@@ -68,19 +68,19 @@ export class EntryReader {
 
   /** Advances to the next entry. Returns false if there is none. */
   next(): boolean {
-    if (this.#next === this.count) return false;
-    const offset = this.#entries.start + this.#next * ENTRY_BYTES;
+    if (this.#nextIndex === this.count) return false;
+    const offset = this.#entries.start + this.#nextIndex * ENTRY_BYTES;
     this.#keyLengthAndFlags = u32At(this.#table.bytes, offset + 4);
     this.#valueBytes = u32At(this.#table.bytes, offset);
     this.#keyOffset = this.#dataOffset;
     this.#dataOffset += this.keyBytes + (this.isValueOmitted ? 0 : this.#valueBytes);
-    this.#next++;
+    this.#nextIndex++;
     return true;
   }
 
   /** The number of entries consumed so far, including the current one. */
   get position(): number {
-    return this.#next;
+    return this.#nextIndex;
   }
 
   skip(count: number): void {
@@ -94,7 +94,7 @@ export class EntryReader {
   peekOmittedBytes(count: number): number {
     let bytes = 0;
     let isAnyOmitted = false;
-    for (let i = this.#next; i < this.#next + count && i < this.count; i++) {
+    for (let i = this.#nextIndex; i < this.#nextIndex + count && i < this.count; i++) {
       const offset = this.#entries.start + i * ENTRY_BYTES;
       bytes += u32At(this.#table.bytes, offset);
       isAnyOmitted ||= (u32At(this.#table.bytes, offset + 4) & VALUE_OMITTED) !== 0;
@@ -120,7 +120,7 @@ export class EntryReader {
   }
 
   get revision(): number {
-    return readU64(this.#table.bytes, this.#entries.start + (this.#next - 1) * ENTRY_BYTES + 8);
+    return readU64(this.#table.bytes, this.#entries.start + (this.#nextIndex - 1) * ENTRY_BYTES + 8);
   }
 
   copyKey(): OwnedBytes {

@@ -89,7 +89,7 @@ export function writeFrameHeader(
   offset: number,
   kind: number,
   group: number,
-  request: number,
+  requestId: number,
   deadlineMs: number,
 ): void {
   frame[offset] = kind;
@@ -97,7 +97,7 @@ export function writeFrameHeader(
   frame[offset + 2] = 0;
   frame[offset + 3] = 0;
   putU32(frame, offset + 4, group);
-  putU32(frame, offset + 8, request);
+  putU32(frame, offset + 8, requestId);
   putU32(frame, offset + 12, deadlineMs);
 }
 
@@ -132,12 +132,12 @@ export function frameBody(frame: Uint8Array): Uint8Array {
 export function encodeFrame(
   kind: number,
   group: number,
-  request: number,
+  requestId: number,
   deadlineMs: number,
   body: Uint8Array,
 ): Uint8Array {
   const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length);
-  writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
+  writeFrameHeader(frame, 0, kind, group, requestId, deadlineMs);
   frame.set(body, FRAME_HEADER_BYTES);
   return frame;
 }

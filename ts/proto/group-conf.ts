@@ -21,7 +21,7 @@ import { malformed, TableReader } from './table-reader.js';
  * both.
  */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
-const ROLES: readonly number[] = [1, 2, 3, 4];
+const VALID_ROLES: readonly number[] = [1, 2, 3, 4];
 
 /** One member of a group. */
 export interface Member {
@@ -75,18 +75,18 @@ export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUI
 /** Returns the voters and learners in the form that the Raft core uses. */
 export function confStateOf({ members }: GroupConf): ConfState {
   const idsWithRole = (role: number): ReplicaId[] =>
-    [...members].filter(([, m]) => (m.role & role) !== 0).map(([id]) => id);
+    [...members].filter(([, member]) => (member.role & role) !== 0).map(([id]) => id);
   return { voters: idsWithRole(ROLE.voter), outgoing: idsWithRole(ROLE.outgoing), learners: idsWithRole(ROLE.learner) };
 }
 
 /** Returns `conf` with the roles of the given Raft configuration. Members that have no role in it are dropped. */
-export function withRoles(group: GroupConf, { voters, outgoing, learners }: ConfState): GroupConf {
+export function withRoles(conf: GroupConf, { voters, outgoing, learners }: ConfState): GroupConf {
   const roleOf = (id: ReplicaId): number =>
     (voters.includes(id) ? ROLE.voter : 0) +
     (outgoing.includes(id) ? ROLE.outgoing : 0) +
     (learners.includes(id) ? ROLE.learner : 0);
-  const members = [...group.members].map(([id, member]) => [id, { ...member, role: roleOf(id) }] as const);
-  return { ...group, members: new Map(members.filter(([, { role }]) => role !== 0)) };
+  const members = [...conf.members].map(([id, member]) => [id, { ...member, role: roleOf(id) }] as const);
+  return { ...conf, members: new Map(members.filter(([, { role }]) => role !== 0)) };
 }
 
 /** Encodes the payload of a configuration entry. Equal configurations produce identical bytes. */
@@ -146,7 +146,7 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     const member = new TableReader(bytes, start + 4 * i);
     const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
-    if (!ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
+    if (!VALID_ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
     const uid = member.hex(1);
     members.set(id, { uid: uid === NO_UID ? null : uid, role, address });
     previousId = id;

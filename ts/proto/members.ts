@@ -129,8 +129,8 @@ export function decodeJoinToken(body: Uint8Array): string | undefined {
   return typeof token === 'string' ? token : undefined;
 }
 
-export function encodeMembersReply(reply: MembersReply, group: number, request: number): Uint8Array {
-  return encodeJson(reply, FRAME.membersReply, group, request);
+export function encodeMembersReply(reply: MembersReply, group: number, requestId: number): Uint8Array {
+  return encodeJson(reply, FRAME.membersReply, group, requestId);
 }
 
 /** @throws ERAFT_BAD_REQUEST */

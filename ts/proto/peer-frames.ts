@@ -130,7 +130,7 @@ export interface IncomingMessage {
 }
 
 /** The wire number of a message type is its index here plus one. Never reorder this list. */
-const TYPES = [
+const MESSAGE_TYPES = [
   'preVote',
   'vote',
   'preVoteReply',
@@ -142,7 +142,7 @@ const TYPES = [
   'snapshot',
   'timeoutNow',
 ] as const satisfies readonly Message['type'][];
-const TYPE_NUMBER = new Map<string, number>(TYPES.map((type, i) => [type, i + 1]));
+const MESSAGE_TYPE_NUMBERS = new Map<string, number>(MESSAGE_TYPES.map((type, i) => [type, i + 1]));
 /** Message flags. Bits 2 and 3 of a reply hold the sender's disk health. */
 const GRANTED = 1;
 const IS_TRANSFER = 2;
@@ -187,7 +187,7 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
 }
 
 function writeMessage(view: DataView, offset: number, { group, message, recordBytes }: OutgoingMessage): void {
-  view.setUint8(offset, TYPE_NUMBER.get(message.type) ?? 0);
+  view.setUint8(offset, MESSAGE_TYPE_NUMBERS.get(message.type) ?? 0);
   view.setUint8(offset + 1, flagsOf(message));
   view.setUint32(offset + 4, group, true);
   writeI64(view, offset + 8, message.from);
@@ -235,12 +235,12 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
 }
 
 function readMessage(head: Uint8Array, offset: number, start: number): IncomingMessage {
-  const type = TYPES[(head[offset] ?? 0) - 1];
+  const type = MESSAGE_TYPES[(head[offset] ?? 0) - 1];
   if (type === undefined) throw malformed(`unknown Raft message type ${head[offset] ?? 0}`);
   const flags = head[offset + 1] ?? 0;
   if (flags > FLAGS_MAX) throw malformed(`unknown Raft message flags ${flags}`);
   const entries: Entry[] = [];
-  const message = readBody(head, offset, type, flags, entries);
+  const message = readMessageFields(head, offset, type, flags, entries);
   if (message.from === 0 || message.to === 0) throw malformed('a Raft message has a zero sender or recipient id');
   const recordBytes = u32At(head, offset + 104);
   if (message.type === 'append') {
@@ -251,7 +251,13 @@ function readMessage(head: Uint8Array, offset: number, start: number): IncomingM
   return { group: u32At(head, offset + 4), message, entries, start, end: start + recordBytes };
 }
 
-function readBody(head: Uint8Array, offset: number, type: Message['type'], flags: number, entries: Entry[]): Message {
+function readMessageFields(
+  head: Uint8Array,
+  offset: number,
+  type: Message['type'],
+  flags: number,
+  entries: Entry[],
+): Message {
   const granted = (flags & GRANTED) !== 0;
   const health = HEALTH[flags >> HEALTH_SHIFT] as Health;
   const from = readU64(head, offset + 8);
@@ -301,7 +307,7 @@ export function randomInitialId(random: Random): number {
 
 export interface ForwardHead {
   /** An id that the forwarding node chooses and the reply repeats. Different processes use different ids. */
-  readonly request: number;
+  readonly requestId: number;
   /** The time that remains of the client's timeout. Zero in replies. */
   readonly deadlineMs: number;
 }
@@ -313,7 +319,7 @@ export interface ForwardHead {
  * head: 0 root offset = 16 | 8 vtable {8, 16, 8, 4} | 16 table {to vtable 8, deadline, request}
  * ```
  */
-export function encodeForward(kind: 3 | 4, { request, deadlineMs }: ForwardHead, tail: Uint8Array): Uint8Array {
+export function encodeForward(kind: 3 | 4, { requestId, deadlineMs }: ForwardHead, tail: Uint8Array): Uint8Array {
   const frame = new Uint8Array(PEER_PREFIX_BYTES + 32);
   const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);
@@ -323,14 +329,14 @@ export function encodeForward(kind: 3 | 4, { request, deadlineMs }: ForwardHead,
   view.setUint16(14, 4, true);
   view.setInt32(16, 8, true);
   view.setUint32(20, deadlineMs, true);
-  writeI64(view, 24, request);
+  writeI64(view, 24, requestId);
   return sealPeerFrame(frame, kind, tail);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeForward(head: Uint8Array): ForwardHead {
   const table = new TableReader(head);
-  return { request: table.u64(0), deadlineMs: table.u32(1) };
+  return { requestId: table.u64(0), deadlineMs: table.u32(1) };
 }
 
 /**

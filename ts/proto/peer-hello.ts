@@ -140,14 +140,14 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     clientAddress: table.string(6, TEXT_BYTES_MAX),
     peerAddress: table.string(7, TEXT_BYTES_MAX),
     isUninitialized: table.u8(8) !== 0,
-    knownUid: readOptionalUid(table, 9),
+    knownUid: readOptionalId(table, 9),
     frameBytesMax: table.u32(10),
     term: table.u64(11),
     isLogDamaged: table.u8(12) !== 0,
     incarnation: table.hex(13),
     cluster: table.string(14, TEXT_BYTES_MAX),
     knownIncarnations: parseIncarnations(table.string(15, TEXT_BYTES_MAX)),
-    confirmedIncarnation: readOptionalUid(table, 16),
+    confirmedIncarnation: readOptionalId(table, 16),
     members: readNodeIds(table, 17),
     nextId: table.u32(18),
     labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
@@ -156,7 +156,7 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
   return hello;
 }
 
-function readOptionalUid(table: TableReader, slot: number): Uid | null {
+function readOptionalId(table: TableReader, slot: number): Uid | null {
   const uid = table.hex(slot);
   return uid === NO_UID ? null : uid;
 }
@@ -176,9 +176,10 @@ function readNodeIds(table: TableReader, slot: number): number[] {
 }
 
 function parseIncarnations(text: string): Uid[] {
-  const uids = text.match(/[0-9a-f]{16}/g) ?? [];
-  if (uids.length * UID_DIGITS !== text.length) throw malformed('the hello has an invalid list of incarnations');
-  return uids;
+  const incarnations = text.match(/[0-9a-f]{16}/g) ?? [];
+  if (incarnations.length * UID_DIGITS !== text.length)
+    throw malformed('the hello has an invalid list of incarnations');
+  return incarnations;
 }
 
 /** Truncates a human-readable reason to the decoder's limit, allowing four UTF-8 bytes per character. */

@@ -94,8 +94,8 @@ export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
 }
 
 /** Encodes a whole reply frame. */
-export function encodeConfiguration(configuration: Configuration, group: number, request: number): Uint8Array {
-  return encodeJson(configuration, FRAME.configuration, group, request);
+export function encodeConfiguration(configuration: Configuration, group: number, requestId: number): Uint8Array {
+  return encodeJson(configuration, FRAME.configuration, group, requestId);
 }
 
 /** @throws ERAFT_BAD_REQUEST */

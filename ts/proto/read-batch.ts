@@ -73,27 +73,27 @@ export class ReadKeyBuffer {
   }
 
   /** Encodes all buffered keys as a read frame. The caller must still write the frame header. */
-  frame(consistency: number, flags: number, minRevision: number): Buffer {
+  encodeFrame(consistency: number, flags: number, minRevision: number): Buffer {
     const keyCount = this.#lengths.length;
     const frame = Buffer.allocUnsafe(this.frameBytes);
-    const body = FRAME_HEADER_BYTES;
+    const bodyOffset = FRAME_HEADER_BYTES;
     const dataOffset = LENGTHS_OFFSET + 4 * keyCount;
-    frame.fill(0, 0, body + LENGTHS_OFFSET);
-    frame.writeUInt32LE(20, body);
+    frame.fill(0, 0, bodyOffset + LENGTHS_OFFSET);
+    frame.writeUInt32LE(20, bodyOffset);
     // The vtable size, the table size, then the offsets of consistency, flags, min_revision, key lengths and data.
     const vtable = [14, 24, 20, 21, 4, 12, 16];
-    for (let i = 0; i < vtable.length; i++) frame.writeUInt16LE(vtable[i] ?? 0, body + 4 + 2 * i);
-    frame.writeInt32LE(16, body + 20);
-    frame.writeUInt32LE(minRevision % TWO_POW_32, body + 24);
-    frame.writeUInt32LE(Math.floor(minRevision / TWO_POW_32), body + 28);
-    frame.writeUInt32LE(LENGTHS_OFFSET - 4 - 32, body + 32);
-    frame.writeUInt32LE(dataOffset - 36, body + 36);
-    frame[body + 40] = consistency;
-    frame[body + 41] = flags;
-    frame.writeUInt32LE(keyCount, body + 44);
-    this.#lengths.copyTo(frame, body + LENGTHS_OFFSET, 0, keyCount);
-    frame.writeUInt32LE(this.#data.length, body + dataOffset);
-    this.#data.copyTo(frame, body + dataOffset + 4, 0, this.#data.length);
+    for (let i = 0; i < vtable.length; i++) frame.writeUInt16LE(vtable[i] ?? 0, bodyOffset + 4 + 2 * i);
+    frame.writeInt32LE(16, bodyOffset + 20);
+    frame.writeUInt32LE(minRevision % TWO_POW_32, bodyOffset + 24);
+    frame.writeUInt32LE(Math.floor(minRevision / TWO_POW_32), bodyOffset + 28);
+    frame.writeUInt32LE(LENGTHS_OFFSET - 4 - 32, bodyOffset + 32);
+    frame.writeUInt32LE(dataOffset - 36, bodyOffset + 36);
+    frame[bodyOffset + 40] = consistency;
+    frame[bodyOffset + 41] = flags;
+    frame.writeUInt32LE(keyCount, bodyOffset + 44);
+    this.#lengths.copyTo(frame, bodyOffset + LENGTHS_OFFSET, 0, keyCount);
+    frame.writeUInt32LE(this.#data.length, bodyOffset + dataOffset);
+    this.#data.copyTo(frame, bodyOffset + dataOffset + 4, 0, this.#data.length);
     return frame;
   }
 }

@@ -43,7 +43,7 @@ export class ResultReader {
   readonly hasResults: boolean;
   readonly #table: TableReader;
   readonly #results: Span;
-  #next = 0;
+  #nextIndex = 0;
   #resultOffset = 0;
   #dataOffset: number;
 
@@ -103,10 +103,10 @@ export class ResultReader {
 
   /** Advances to the next result. Returns false if there is none. */
   next(): boolean {
-    if (this.#next === this.#results.count) return false;
-    if (this.#next > 0 && !this.isValueOmitted) this.#dataOffset += this.valueBytes;
-    this.#resultOffset = this.#results.start + this.#next * RESULT_BYTES;
-    this.#next++;
+    if (this.#nextIndex === this.#results.count) return false;
+    if (this.#nextIndex > 0 && !this.isValueOmitted) this.#dataOffset += this.valueBytes;
+    this.#resultOffset = this.#results.start + this.#nextIndex * RESULT_BYTES;
+    this.#nextIndex++;
     return true;
   }
 

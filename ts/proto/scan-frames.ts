@@ -60,8 +60,8 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
     minRevision: table.u64(1),
-    first: bytes(table, 2),
-    end: bytes(table, 3),
+    first: readBytes(table, 2),
+    end: readBytes(table, 3),
     reverse: table.bool(4),
     keysOnly: table.bool(5),
     limit,
@@ -70,7 +70,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
   };
 }
 
-function bytes(table: TableReader, slot: number): Uint8Array {
+function readBytes(table: TableReader, slot: number): Uint8Array {
   const { start, count } = table.vector(slot, 1);
   return table.bytes.subarray(start, start + count);
 }

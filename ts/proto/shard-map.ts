@@ -54,29 +54,31 @@ export function mergeShardMaps(known: ShardMap, received: ShardMap): ShardMap {
  * Each shard is encoded as `| group u32 | prefix length u16 | suffix length u16 |`. Its start key is that prefix of the
  * previous start key, followed by a suffix from the data vector.
  */
-const HEADER_BYTES = 8;
+const SHARD_HEADER_BYTES = 8;
 
 /** The limit on the total size of the decompressed start keys, so that a small frame cannot cause a huge allocation. */
-const STARTS_BYTES_MAX = 64 * MiB;
+const START_KEYS_BYTES_MAX = 64 * MiB;
 
 /** Encodes a whole frame that requests the shard map. Any node can respond. */
-export function encodeShardsRequest(request: number, deadlineMs: number): Uint8Array {
-  return encodeFrame(FRAME.shards, META_GROUP, request, deadlineMs, NO_BYTES);
+export function encodeShardsRequest(requestId: number, deadlineMs: number): Uint8Array {
+  return encodeFrame(FRAME.shards, META_GROUP, requestId, deadlineMs, NO_BYTES);
 }
 
 /** Encodes a whole response frame. */
-export function encodeShardMap(map: ShardMap, group: number, request: number): Uint8Array {
-  const shared = map.shards.map(({ start }, i) => commonPrefixLength(map.shards[i - 1]?.start ?? NO_BYTES, start));
-  const builder = new Builder(map.shards.length * (HEADER_BYTES + 16) + 64);
+export function encodeShardMap(map: ShardMap, group: number, requestId: number): Uint8Array {
+  const prefixLengths = map.shards.map(({ start }, i) =>
+    commonPrefixLength(map.shards[i - 1]?.start ?? NO_BYTES, start),
+  );
+  const builder = new Builder(map.shards.length * (SHARD_HEADER_BYTES + 16) + 64);
   const data = Wire.createDataVector(
     builder,
-    Buffer.concat(map.shards.map(({ start }, i) => start.subarray(shared[i]))),
+    Buffer.concat(map.shards.map(({ start }, i) => start.subarray(prefixLengths[i]))),
   );
   Wire.startShardsVector(builder, map.shards.length);
   for (let i = map.shards.length - 1; i >= 0; i--) {
     const { start, group: shardGroup } = map.shards[i] ?? { start: NO_BYTES, group: 0 };
-    const prefixLength = shared[i] ?? 0;
-    builder.prep(4, HEADER_BYTES);
+    const prefixLength = prefixLengths[i] ?? 0;
+    builder.prep(4, SHARD_HEADER_BYTES);
     builder.writeInt16(start.length - prefixLength);
     builder.writeInt16(prefixLength);
     builder.writeInt32(shardGroup);
@@ -87,7 +89,7 @@ export function encodeShardMap(map: ShardMap, group: number, request: number): U
   Wire.addShards(builder, shards);
   Wire.addData(builder, data);
   builder.finish(Wire.endShardMap(builder));
-  return encodeFrame(FRAME.shardMap, group, request, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.shardMap, group, requestId, 0, builder.asUint8Array());
 }
 
 function commonPrefixLength(a: Uint8Array, b: Uint8Array): number {
@@ -104,30 +106,31 @@ function commonPrefixLength(a: Uint8Array, b: Uint8Array): number {
  */
 export function decodeShardMap(body: Uint8Array): ShardMap {
   const table = new TableReader(body);
-  const headers = table.vector(1, HEADER_BYTES);
+  const headers = table.vector(1, SHARD_HEADER_BYTES);
   const data = table.vector(2, 1);
   if (headers.count === 0) throw malformed('the shard map is empty');
-  const starts = new Uint8Array(decodedStartsBytes(body, headers, data));
+  const starts = new Uint8Array(decodedStartKeyBytes(body, headers, data));
   const shards: { start: Uint8Array; group: number }[] = [];
   const groups = new Set<number>();
   let previousStart = starts.subarray(0, 0);
   let readOffset = data.start;
   let writeOffset = 0;
-  for (let offset = headers.start; shards.length < headers.count; offset += HEADER_BYTES) {
+  for (let offset = headers.start; shards.length < headers.count; offset += SHARD_HEADER_BYTES) {
     const group = u32At(body, offset);
-    const shared = u16At(body, offset + 4);
-    const length = u16At(body, offset + 6);
-    if (shared > previousStart.length) throw malformed('a shared key prefix is longer than the previous start key');
-    const start = starts.subarray(writeOffset, writeOffset + shared + length);
-    for (let i = 0; i < shared; i++) start[i] = previousStart[i] ?? 0;
-    for (let i = 0; i < length; i++) start[shared + i] = body[readOffset + i] ?? 0;
-    if (shards.length > 0 && !isGreater(start, previousStart, shared))
+    const prefixLength = u16At(body, offset + 4);
+    const suffixLength = u16At(body, offset + 6);
+    if (prefixLength > previousStart.length)
+      throw malformed('a shared key prefix is longer than the previous start key');
+    const start = starts.subarray(writeOffset, writeOffset + prefixLength + suffixLength);
+    for (let i = 0; i < prefixLength; i++) start[i] = previousStart[i] ?? 0;
+    for (let i = 0; i < suffixLength; i++) start[prefixLength + i] = body[readOffset + i] ?? 0;
+    if (shards.length > 0 && !isGreater(start, previousStart, prefixLength))
       throw malformed('the shards are not sorted by start key');
     if (group === 0 || groups.has(group)) throw malformed(`group id ${group} in the shard map is zero or duplicated`);
     groups.add(group);
     shards.push({ start, group });
     previousStart = start;
-    readOffset += length;
+    readOffset += suffixLength;
     writeOffset += start.length;
   }
   if (shards[0]?.start.length !== 0) throw malformed('the first shard does not start at the empty key');
@@ -135,20 +138,24 @@ export function decodeShardMap(body: Uint8Array): ShardMap {
 }
 
 /** Validates the key lengths, and returns the total size of the decompressed start keys. */
-function decodedStartsBytes(body: Uint8Array, headers: Span, data: Span): number {
+function decodedStartKeyBytes(body: Uint8Array, headers: Span, data: Span): number {
   let bytes = 0;
   let suffixBytes = 0;
-  for (let offset = headers.start; offset < headers.start + headers.count * HEADER_BYTES; offset += HEADER_BYTES) {
-    const length = u16At(body, offset + 6);
-    const keyBytes = u16At(body, offset + 4) + length;
+  for (
+    let offset = headers.start;
+    offset < headers.start + headers.count * SHARD_HEADER_BYTES;
+    offset += SHARD_HEADER_BYTES
+  ) {
+    const suffixLength = u16At(body, offset + 6);
+    const keyBytes = u16At(body, offset + 4) + suffixLength;
     if (keyBytes > LIMITS.keyBytesMax)
       throw malformed(`a start key of ${keyBytes} bytes exceeds the limit of ${LIMITS.keyBytesMax}`);
-    suffixBytes += length;
+    suffixBytes += suffixLength;
     bytes += keyBytes;
   }
   if (suffixBytes !== data.count) throw malformed('the start key lengths do not match the data length');
-  if (bytes > STARTS_BYTES_MAX)
-    throw malformed(`the start keys total ${bytes} bytes; the limit is ${STARTS_BYTES_MAX}`);
+  if (bytes > START_KEYS_BYTES_MAX)
+    throw malformed(`the start keys total ${bytes} bytes; the limit is ${START_KEYS_BYTES_MAX}`);
   return bytes;
 }
 

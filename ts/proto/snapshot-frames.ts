@@ -16,7 +16,7 @@ const SNAPSHOT_ID_PATTERN = /^[0-9a-f]{32}$/;
 /** Offers a snapshot to a follower. */
 export interface SnapshotOffer {
   /** An id that the sender chooses and all frames of the transfer repeat. Different processes use different ids. */
-  readonly transfer: number;
+  readonly transferId: number;
   readonly group: number;
   /** The leader's term. */
   readonly term: number;
@@ -25,14 +25,14 @@ export interface SnapshotOffer {
   readonly logTerm: number;
   /** The snapshot's random id, as 32 hex digits. */
   readonly id: string;
-  readonly chunks: number;
+  readonly chunkCount: number;
   readonly bytes: number;
 }
 
 /** The follower's response to an offer or a chunk. */
 export interface SnapshotAck {
   readonly group: number;
-  readonly transfer: number;
+  readonly transferId: number;
   /**
    * The next chunk that the follower needs. It equals the chunk count once the snapshot is complete, verified and
    * durable.
@@ -45,7 +45,7 @@ export interface SnapshotAck {
 /** Identifies a chunk. The chunk's bytes are the tail of the frame. */
 export interface SnapshotChunk {
   readonly group: number;
-  readonly transfer: number;
+  readonly transferId: number;
   readonly chunkIndex: number;
 }
 
@@ -54,13 +54,13 @@ export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
   const builder = new Builder(128);
   const id = builder.createString(offer.id);
   OfferTable.startSnapshotOffer(builder);
-  OfferTable.addTransfer(builder, BigInt(offer.transfer));
+  OfferTable.addTransfer(builder, BigInt(offer.transferId));
   OfferTable.addGroup(builder, offer.group);
   OfferTable.addTerm(builder, BigInt(offer.term));
   OfferTable.addIndex(builder, BigInt(offer.index));
   OfferTable.addLogTerm(builder, BigInt(offer.logTerm));
   OfferTable.addId(builder, id);
-  OfferTable.addChunks(builder, offer.chunks);
+  OfferTable.addChunks(builder, offer.chunkCount);
   OfferTable.addBytes(builder, BigInt(offer.bytes));
   return finishPeerFrame(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer, 0);
 }
@@ -69,27 +69,27 @@ export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
 export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
   const table = new TableReader(head);
   const offer: SnapshotOffer = {
-    transfer: table.u64(0),
+    transferId: table.u64(0),
     group: table.u32(1),
     term: table.u64(2),
     index: table.u64(3),
     logTerm: table.u64(4),
     id: table.string(5, TEXT_BYTES_MAX),
-    chunks: table.u32(6),
+    chunkCount: table.u32(6),
     bytes: table.u64(7),
   };
   const isValid =
-    offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
+    offer.index > 0 && offer.logTerm <= offer.term && offer.chunkCount >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
   if (!isValid) throw malformed('invalid snapshot offer');
   return offer;
 }
 
 /** Encodes a whole acknowledgement frame. */
-export function encodeSnapshotAck({ group, transfer, nextChunk, rejection }: SnapshotAck): Uint8Array {
+export function encodeSnapshotAck({ group, transferId, nextChunk, rejection }: SnapshotAck): Uint8Array {
   const builder = new Builder(128);
   const rejectionOffset = builder.createString(rejection.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
   AckTable.startSnapshotAck(builder);
-  AckTable.addTransfer(builder, BigInt(transfer));
+  AckTable.addTransfer(builder, BigInt(transferId));
   AckTable.addNext(builder, nextChunk);
   AckTable.addRejection(builder, rejectionOffset);
   AckTable.addGroup(builder, group);
@@ -100,7 +100,7 @@ export function encodeSnapshotAck({ group, transfer, nextChunk, rejection }: Sna
 export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const table = new TableReader(head);
   return {
-    transfer: table.u64(0),
+    transferId: table.u64(0),
     nextChunk: table.u32(1),
     rejection: table.string(2, TEXT_BYTES_MAX),
     group: table.u32(3),
@@ -108,10 +108,10 @@ export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
 }
 
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */
-export function encodeSnapshotChunk({ group, transfer, chunkIndex }: SnapshotChunk, tailBytes: number): Uint8Array {
+export function encodeSnapshotChunk({ group, transferId, chunkIndex }: SnapshotChunk, tailBytes: number): Uint8Array {
   const builder = new Builder(64);
   ChunkTable.startSnapshotChunk(builder);
-  ChunkTable.addTransfer(builder, BigInt(transfer));
+  ChunkTable.addTransfer(builder, BigInt(transferId));
   ChunkTable.addNumber(builder, chunkIndex);
   ChunkTable.addGroup(builder, group);
   return finishPeerFrame(builder, ChunkTable.endSnapshotChunk(builder), PEER_FRAME.snapshotChunk, tailBytes);
@@ -120,7 +120,7 @@ export function encodeSnapshotChunk({ group, transfer, chunkIndex }: SnapshotChu
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotChunk(head: Uint8Array): SnapshotChunk {
   const table = new TableReader(head);
-  return { transfer: table.u64(0), chunkIndex: table.u32(1), group: table.u32(2) };
+  return { transferId: table.u64(0), chunkIndex: table.u32(1), group: table.u32(2) };
 }
 
 /** A decoded snapshot frame of any kind. */

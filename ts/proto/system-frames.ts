@@ -13,7 +13,7 @@ export type SystemCommand =
   | { readonly delete: string }
   | { readonly increment: string };
 
-const KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
+const COMMAND_KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
 const PAGE_BYTES = 1024 * 1024;
 
 /** The table slot of the `system` field, by frame kind. */
@@ -44,7 +44,7 @@ export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAb
   const rawCommands = commands.map(toRawCommand);
   if (requiredAbsentKey === '') return encodeBatch(rawCommands, 0);
   return encodeBatch(
-    [{ kind: KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
+    [{ kind: COMMAND_KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
     rawCommands.length + 1,
   );
 }
@@ -61,7 +61,7 @@ export function encodeUsersScan(keysOnly: boolean): Uint8Array {
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
 export function encodeUsersWrite(revision: number, value: string): Uint8Array {
-  return encodeBatch([{ kind: KIND.users, key: '', value, number: revision }], 0);
+  return encodeBatch([{ kind: COMMAND_KIND.users, key: '', value, number: revision }], 0);
 }
 
 function encodeScan(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
@@ -81,26 +81,27 @@ function encodeScan(first: string, end: string, limit: number, reverse: boolean,
 }
 
 function toRawCommand(command: SystemCommand): RawCommand {
-  if ('put' in command) return { kind: KIND.put, key: command.put, value: command.value, number: 0 };
-  if ('delete' in command) return { kind: KIND.delete, key: command.delete, value: '', number: 0 };
-  return { kind: KIND.increment, key: command.increment, value: '', number: 1 };
+  if ('put' in command) return { kind: COMMAND_KIND.put, key: command.put, value: command.value, number: 0 };
+  if ('delete' in command) return { kind: COMMAND_KIND.delete, key: command.delete, value: '', number: 0 };
+  return { kind: COMMAND_KIND.increment, key: command.increment, value: '', number: 1 };
 }
 
 /**
  * @param subcommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
  */
-function encodeBatch(rawCommands: readonly RawCommand[], subCommandCount: number): Uint8Array {
+function encodeBatch(rawCommands: readonly RawCommand[], subcommandCount: number): Uint8Array {
   const builder = new Builder(1024);
   const data = CommandBatch.createDataVector(
     builder,
     Buffer.from(rawCommands.map(({ key, value }) => key + value).join('')),
   );
-  CommandBatch.startCommandsVector(builder, rawCommands.length + (subCommandCount > 0 ? 1 : 0));
+  CommandBatch.startCommandsVector(builder, rawCommands.length + (subcommandCount > 0 ? 1 : 0));
   for (const { kind, key, value, number } of rawCommands.toReversed()) {
     const lengths = [Buffer.byteLength(key), Buffer.byteLength(value)] as const;
     CommandHeader.createCommandHeader(builder, kind, 0, 0, ...lengths, 0, BigInt(number));
   }
-  if (subCommandCount > 0) CommandHeader.createCommandHeader(builder, KIND.transact, 0, subCommandCount, 0, 0, 0, 0n);
+  if (subcommandCount > 0)
+    CommandHeader.createCommandHeader(builder, COMMAND_KIND.transact, 0, subcommandCount, 0, 0, 0, 0n);
   const commands = builder.endVector();
   CommandBatch.startCommandBatch(builder);
   CommandBatch.addCommands(builder, commands);

@@ -47,9 +47,9 @@ export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
   for (const { kind, flags, key } of decodeCommands(body)) {
     if (key.length === 0) continue;
     const offset = key.byteOffset - body.byteOffset;
-    const text = bytes.toString('latin1', offset, offset + key.length);
+    const latin1Key = bytes.toString('latin1', offset, offset + key.length);
     const isBlindWrite = (kind === COMMAND.put || kind === COMMAND.delete) && (flags & COMMAND_FLAG.previous) === 0;
-    if (!isBlindWrite || !keys.has(text)) keys.set(text, !isBlindWrite);
+    if (!isBlindWrite || !keys.has(latin1Key)) keys.set(latin1Key, !isBlindWrite);
   }
   return keys;
 }

@@ -23,8 +23,8 @@ export class CatchUpLimiter {
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
   readonly #followers: ProgressTracker;
-  #growthThisTick = 0; // Bytes appended to the log since the last tick.
-  #growthLastTick = 0; // Bytes appended during the previous tick interval.
+  #appendedBytesThisTick = 0; // Bytes appended to the log since the last tick.
+  #appendedBytesLastTick = 0; // Bytes appended during the previous tick interval.
 
   constructor(config: RaftConfig, log: RaftLog, followers: ProgressTracker) {
     this.#config = config;
@@ -33,13 +33,13 @@ export class CatchUpLimiter {
   }
 
   onLogGrew(bytes: number): void {
-    this.#growthThisTick += bytes;
+    this.#appendedBytesThisTick += bytes;
   }
 
   /** Drains the buckets. Returns true if any was non-empty, in which case a throttled append may now be allowed. */
   tick(): boolean {
-    this.#growthLastTick = this.#growthThisTick;
-    this.#growthThisTick = 0;
+    this.#appendedBytesLastTick = this.#appendedBytesThisTick;
+    this.#appendedBytesThisTick = 0;
     let drained = false;
     for (const follower of this.#followers) {
       if (follower.catchUpBytes === 0) continue;
@@ -76,7 +76,9 @@ export class CatchUpLimiter {
 
   /** Returns the follower's rate limit: its group's share of the node's catch-up rate, plus the log's recent growth. */
   #bytesPerTick(follower: Progress): number {
-    return Math.ceil(this.#config.catchUpBytesPerTick / this.#laggingGroupCount(follower)) + this.#growthLastTick;
+    return (
+      Math.ceil(this.#config.catchUpBytesPerTick / this.#laggingGroupCount(follower)) + this.#appendedBytesLastTick
+    );
   }
 
   /**

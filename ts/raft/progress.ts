@@ -79,7 +79,7 @@ export class Progress {
   // fields: the values of `match` and `next - 1` at the previous check.
   #lossCheckPending = false;
   #matchAtLastCheck = 0;
-  #sentAtLastCheck = 0;
+  #lastSentAtLastCheck = 0;
   #lossSuspected = false; // Replicate state: appends made no progress between two checks.
   // Snapshot state: when to list the follower in `Ready.needSnapshot`.
   #snapshotRequest: 'none' | 'when-active' | 'now' | 'requested' = 'none';
@@ -241,13 +241,13 @@ export class Progress {
       if (this.#probeInFlight) this.#nextProbeEmpty = true;
       this.#probeInFlight = false;
     } else if (this.#state === 'replicate') {
-      this.#lossSuspected = this.#match === this.#matchAtLastCheck && this.#match < this.#sentAtLastCheck;
+      this.#lossSuspected = this.#match === this.#matchAtLastCheck && this.#match < this.#lastSentAtLastCheck;
     } else {
       if (this.#snapshotRequest === 'when-active') this.#snapshotRequest = 'now';
       this.#snapshotMessageDue = this.#offeredSnapshot !== null;
     }
     this.#matchAtLastCheck = this.#match;
-    this.#sentAtLastCheck = this.#next - 1;
+    this.#lastSentAtLastCheck = this.#next - 1;
   }
 
   /** Abandons the messages in flight, and resumes probing at `match + 1`. */
@@ -272,7 +272,7 @@ export class Progress {
 
   status(beyondRetention: boolean): ProgressStatus {
     const { id, match, next, reachable: active, inflights } = this;
-    const offeredSnapshot = this.#offeredSnapshot?.index ?? 0;
+    const snapshotIndex = this.#offeredSnapshot?.index ?? 0;
     const inflight = { inflightMessages: inflights.count, inflightBytes: inflights.bytes };
     return {
       id,
@@ -281,7 +281,7 @@ export class Progress {
       next,
       active,
       beyondRetention,
-      snapshotIndex: offeredSnapshot,
+      snapshotIndex,
       ...inflight,
     };
   }

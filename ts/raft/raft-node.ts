@@ -42,7 +42,7 @@ export class RaftNode {
   #leader: ReplicaId = 0;
   #lastLeaderTerm = 0; // The last term in which this replica was the leader.
   /** The last term that this replica ended with a leadership transfer. Zero if there is none. */
-  #transferredTerm = 0;
+  #lastTransferTerm = 0;
   #lastTransferee: ReplicaId = 0;
 
   /** @throws {@link InvariantError} if the settings are invalid or the recovered state is inconsistent. */
@@ -466,7 +466,7 @@ export class RaftNode {
 
   /** Whether this replica led the previous term and ended it with a leadership transfer. */
   get transferredLastTerm(): boolean {
-    return this.#transferredTerm !== 0 && this.#transferredTerm === this.term - 1;
+    return this.#lastTransferTerm !== 0 && this.#lastTransferTerm === this.term - 1;
   }
 
   /** The replica that was sent `timeoutNow` when this replica last stopped leading. Zero if there was no transfer. */
@@ -477,7 +477,7 @@ export class RaftNode {
   /** Called when this replica stops leading. Remembers whether a leadership transfer was the cause. */
   #recordTransfer({ sentTimeoutNow, transferee, term }: LeaderState): void {
     this.#lastTransferee = sentTimeoutNow ? transferee : 0;
-    if (sentTimeoutNow) this.#transferredTerm = term;
+    if (sentTimeoutNow) this.#lastTransferTerm = term;
   }
 
   // ---- Message dispatch

@@ -43,7 +43,7 @@ export class ReadyBuilder {
       !outbox.isEmpty ||
       hardStateTracker.hasUnemittedChange ||
       log.emitted < log.last ||
-      this.#applyUpTo < this.#applicable() ||
+      this.#applyUpTo < this.#applicableIndex() ||
       reads.hasResults ||
       followerState.hasPendingInstall(hardStateTracker.durable) ||
       (leaderState?.mayHaveMessages ?? followerState.hasPendingReply)
@@ -56,7 +56,7 @@ export class ReadyBuilder {
     const append = log.takeUnemitted();
     const hardState = hardStateTracker.takeHardState(append.length > 0, log.applicable);
     const messages = outbox.take(hardStateTracker.durable);
-    this.#applyUpTo = this.#applicable();
+    this.#applyUpTo = this.#applicableIndex();
     return {
       hardState,
       append,
@@ -73,7 +73,7 @@ export class ReadyBuilder {
   }
 
   /** Returns the highest index that may be applied. It does not advance while a snapshot is being installed. */
-  #applicable(): number {
+  #applicableIndex(): number {
     const { log, followerState } = this.#deps;
     return followerState.installing ? this.#applyUpTo : log.applicable;
   }

@@ -20,7 +20,7 @@ import type { SnapshotPosition } from './ready.js';
  */
 export class SnapshotInstall {
   #snapshot: SnapshotPosition | null = null;
-  #emitted = false;
+  #requested = false;
 
   get inProgress(): boolean {
     return this.#snapshot !== null;
@@ -28,26 +28,26 @@ export class SnapshotInstall {
 
   /** Returns whether the next Ready should request the installation. */
   isPending(termDurable: boolean): boolean {
-    return this.#snapshot !== null && !this.#emitted && termDurable;
+    return this.#snapshot !== null && !this.#requested && termDurable;
   }
 
   begin(index: number, term: number): void {
     invariant(this.#snapshot === null, 'at most one snapshot installation at a time: index', index);
     this.#snapshot = Object.freeze({ index, term });
-    this.#emitted = false;
+    this.#requested = false;
   }
 
   /** Returns the snapshot to install the first time that it is pending, and null otherwise. */
   take(termDurable: boolean): SnapshotPosition | null {
     if (!this.isPending(termDurable)) return null;
-    this.#emitted = true;
+    this.#requested = true;
     return this.#snapshot;
   }
 
   /** Ends the installation, whether it succeeded or failed, and returns its snapshot. */
   finish(index: number): SnapshotPosition {
     const snapshot = this.#snapshot;
-    invariant(snapshot !== null && this.#emitted, 'a finished installation must have been requested: index', index);
+    invariant(snapshot !== null && this.#requested, 'a finished installation must have been requested: index', index);
     invariant(
       snapshot.index === index,
       'the finished snapshot must be the requested one: finished, requested',

@@ -330,19 +330,23 @@ export class Metrics {
   }
 
   #registerServer(): void {
-    const { connections: ws, http } = this.#sources;
-    this.#gauge('eraft_connections', 'Open WebSocket connections', () => ws.openConnections);
-    this.#counter('eraft_connections_opened_total', 'WebSocket connections opened', () => ws.opened);
+    const { connections, http } = this.#sources;
+    this.#gauge('eraft_connections', 'Open WebSocket connections', () => connections.openConnections);
+    this.#counter('eraft_connections_opened_total', 'WebSocket connections opened', () => connections.opened);
     const closedSlowHelp = 'Connections closed because the client did not read its responses';
-    this.#counter('eraft_connections_closed_slow_total', closedSlowHelp, () => ws.closedSlow);
+    this.#counter('eraft_connections_closed_slow_total', closedSlowHelp, () => connections.closedSlow);
     this.#counter(
       'eraft_connections_paused_total',
       'Times that a connection was paused because the client read too slowly',
-      () => ws.paused,
+      () => connections.paused,
     );
-    this.#counter('eraft_client_frames_total', 'Frames received from clients', () => ws.frames);
-    this.#gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', () => ws.framesInFlight);
-    this.#gauge('eraft_client_in_flight_bytes', 'Bytes of client frames awaiting a response', () => ws.bytesInFlight);
+    this.#counter('eraft_client_frames_total', 'Frames received from clients', () => connections.frames);
+    this.#gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', () => connections.framesInFlight);
+    this.#gauge(
+      'eraft_client_in_flight_bytes',
+      'Bytes of client frames awaiting a response',
+      () => connections.bytesInFlight,
+    );
     this.#gauge(
       'eraft_client_unread_bytes',
       'Bytes of WebSocket and HTTP responses that clients have not yet read',

@@ -21,13 +21,13 @@ export class RequestMemory {
    *
    * @param connectionBytes - The bytes that the same connection has already reserved.
    */
-  tryReserve(usedBytes: number, connectionBytes: number): boolean {
-    if (this.usedBytes + connectionBytes + usedBytes > this.bytesMax) return false;
-    this.usedBytes += usedBytes;
+  tryReserve(bytes: number, connectionBytes: number): boolean {
+    if (this.usedBytes + connectionBytes + bytes > this.bytesMax) return false;
+    this.usedBytes += bytes;
     return true;
   }
 
-  release(usedBytes: number): void {
-    this.usedBytes -= usedBytes;
+  release(bytes: number): void {
+    this.usedBytes -= bytes;
   }
 }

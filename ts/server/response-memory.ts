@@ -51,7 +51,7 @@ export class ResponseMemory {
    * Records that `reader` now has `unreadBytes` outstanding. `disconnect` is called if the reader has to be evicted.
    * Passing zero bytes unregisters the reader.
    */
-  set(reader: object, unreadBytes: number, disconnect: () => void): void {
+  setUnreadBytes(reader: object, unreadBytes: number, disconnect: () => void): void {
     const state = this.#readers.get(reader);
     const previousBytes = state?.bytes ?? 0;
     if (unreadBytes === previousBytes) return;
@@ -81,9 +81,9 @@ export class ResponseMemory {
       this.#isEvictionScheduled = false;
       const now = this.#clock.now();
       let remainingBytes = this.usedBytes; // tracked locally, because some connections report their close later
-      for (const { bytes: usedBytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
+      for (const { bytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
         if (remainingBytes < this.bytesMax || now - lastReadAt < EVICTION_DELAY_MS) break;
-        remainingBytes -= usedBytes;
+        remainingBytes -= bytes;
         disconnect();
       }
       if (this.usedBytes >= this.bytesMax) this.#scheduleEviction();

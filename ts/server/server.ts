@@ -66,7 +66,7 @@ export class Server implements AsyncDisposable {
   readonly #logger: Logger;
   #redis: RedisServer | undefined;
   #kv: KeyValue | undefined;
-  #trend: TrendRecorder | undefined;
+  #trendRecorder: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
   private constructor(host: string, backend: HttpBackend, hub: ConnectionHub, http: HttpApi, logger: Logger) {
@@ -136,8 +136,8 @@ export class Server implements AsyncDisposable {
       responseMemory,
       logger: this.#logger,
     });
-    const trend = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
-    this.#trend = trend;
+    const trendRecorder = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
+    this.#trendRecorder = trendRecorder;
     this.#kv = kv;
     this.#http.attach({
       service,
@@ -145,9 +145,9 @@ export class Server implements AsyncDisposable {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotent: new IdempotentWriter(service),
+      idempotentWriter: new IdempotentWriter(service),
       status: () => service.clusterStatus(),
-      trend: () => trend.points,
+      trend: () => trendRecorder.points,
       metrics: () => metrics.read(),
     });
     this.#hub.attach(service);
@@ -181,7 +181,7 @@ export class Server implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    this.#trend?.stop();
+    this.#trendRecorder?.stop();
     this.#backend.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
     await this.#kv?.close();

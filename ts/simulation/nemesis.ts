@@ -31,7 +31,7 @@ export class Nemesis {
     for (;;) {
       await this.#world.sleep(Math.min(prng.exponential(FAULT_INTERVAL_MS), until - time.now() + 1));
       if (time.now() >= until) break;
-      const running = this.#running;
+      const running = this.#runningNodes;
       if (running.length === 0 || settings.faults.length === 0) continue;
       const fault = prng.pick(settings.faults);
       if (fault === 'replace' && this.#isReplacing) continue;
@@ -39,9 +39,9 @@ export class Nemesis {
       const victim = leader !== undefined && prng.chance(0.3) ? leader : prng.pick(running);
       trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
-      const ended = this.#faults[fault](victim);
-      this.#world.spawn(ended);
-      faults.push(ended);
+      const healed = this.#injectors[fault](victim);
+      this.#world.spawn(healed);
+      faults.push(healed);
     }
     await Promise.all(faults);
   }
@@ -66,18 +66,18 @@ export class Nemesis {
     }
   }
 
-  get #running(): SimulatedNode[] {
+  get #runningNodes(): SimulatedNode[] {
     return [...this.#nodes].filter(({ process }) => process !== null);
   }
 
-  readonly #faults: Readonly<Record<Fault, (victim: SimulatedNode) => Promise<void>>> = {
+  readonly #injectors: Readonly<Record<Fault, (victim: SimulatedNode) => Promise<void>>> = {
     crash: async (victim) => {
       await victim.crash();
       await this.#sleepForFaultDuration();
       if (this.#nodes.has(victim)) await victim.start();
     },
     blackout: async () => {
-      await Promise.all(this.#running.map(this.#faults.crash));
+      await Promise.all(this.#runningNodes.map(this.#injectors.crash));
     },
     partition: async ({ id }) => {
       const { hub, prng } = this.#world;

@@ -23,7 +23,7 @@ export class NetworkFaults {
   readonly #options: NetworkProfile;
   readonly #prng: Prng;
   readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
-  readonly #flips = new Map<string, number>(); // the number of frames still to corrupt, by link
+  readonly #pendingBitFlips = new Map<string, number>(); // the number of frames still to corrupt, by link
 
   constructor(options: NetworkProfile, prng: Prng) {
     this.#options = options;
@@ -41,16 +41,16 @@ export class NetworkFaults {
 
   /** Flips one bit in each of the next `frames` frames on this link. */
   scheduleBitFlips(from: number, to: number, frames: number): void {
-    this.#flips.set(`${from}>${to}`, frames);
+    this.#pendingBitFlips.set(`${from}>${to}`, frames);
   }
 
   /** Returns the bit to flip in this frame, or null if the frame arrives intact. */
   nextBitFlip(from: number, to: number, frame: Uint8Array): BitFlip | null {
-    if (this.#flips.size === 0) return null;
+    if (this.#pendingBitFlips.size === 0) return null;
     const link = `${from}>${to}`;
-    const frames = this.#flips.get(link) ?? 0;
+    const frames = this.#pendingBitFlips.get(link) ?? 0;
     if (frames === 0) return null;
-    this.#flips.set(link, frames - 1);
+    this.#pendingBitFlips.set(link, frames - 1);
     const prng = this.#prng;
     const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
     const boundaries = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
@@ -62,7 +62,7 @@ export class NetworkFaults {
 
   clear(): void {
     this.isLossy = false;
-    this.#flips.clear();
+    this.#pendingBitFlips.clear();
     this.#clogged.clear();
   }
 

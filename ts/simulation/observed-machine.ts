@@ -14,32 +14,32 @@ const SNAPSHOT_DELAY_MS_MAX = 40;
  * of commands that it includes.
  */
 export class ObservedMachine implements StateMachine {
-  readonly subject: TrackedMachine;
+  readonly tracked: TrackedMachine;
   readonly concurrentSnapshot: boolean;
   readonly #world: World;
   readonly #oracle: Oracle;
 
   constructor(world: World, oracle: Oracle, name: string) {
-    this.subject = oracle.subject(name);
-    this.concurrentSnapshot = this.subject.machine.concurrentSnapshot === true;
+    this.tracked = oracle.createMachine(name);
+    this.concurrentSnapshot = this.tracked.machine.concurrentSnapshot === true;
     this.#world = world;
     this.#oracle = oracle;
   }
 
   apply(commands: readonly Uint8Array[]): number[] {
-    return this.#oracle.apply(this.subject, commands);
+    return this.#oracle.apply(this.tracked, commands);
   }
 
   /** Returns the number of commands that the queried state includes. */
   query(query: unknown): number {
-    this.#oracle.checkQuery(this.subject, query);
-    return this.subject.count;
+    this.#oracle.checkQuery(this.tracked, query);
+    return this.tracked.appliedCount;
   }
 
   snapshot(): AsyncIterable<Bytes> {
     this.#world.counts.snapshots += 1;
     try {
-      return this.#delayedPieces(this.subject.count, snapshotChecked(this.subject.machine));
+      return this.#delayedPieces(this.tracked.appliedCount, snapshotChecked(this.tracked.machine));
     } catch (cause) {
       this.#oracle.failWithException('snapshot', 'snapshot', cause);
     }
@@ -48,12 +48,12 @@ export class ObservedMachine implements StateMachine {
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
     const { counts, trace } = this.#world;
     counts.restores += 1;
-    trace.recordEvent(`${this.subject.name} restores a snapshot`);
+    trace.recordEvent(`${this.tracked.name} restores a snapshot`);
     const { value } = await pieces[Symbol.asyncIterator]().next();
-    this.subject.count = Number(Buffer.from(value).toString());
+    this.tracked.appliedCount = Number(Buffer.from(value).toString());
     await this.#randomDelay();
-    await this.#oracle.restore(this.subject, pieces);
-    this.#oracle.checkState(this.subject);
+    await this.#oracle.restore(this.tracked, pieces);
+    this.#oracle.checkState(this.tracked);
   }
 
   async *#delayedPieces(count: number, pieces: Iterable<Bytes> | AsyncIterable<Bytes>): AsyncGenerator<Bytes> {

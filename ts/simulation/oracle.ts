@@ -17,7 +17,7 @@ export interface TrackedMachine {
   readonly name: string;
   readonly machine: StateMachine;
   /** The number of commands that its state includes. */
-  count: number;
+  appliedCount: number;
   isRestored: boolean;
 }
 
@@ -41,20 +41,20 @@ export class Oracle {
 
   constructor(world: World) {
     this.#world = world;
-    this.#reference = this.subject('a machine');
+    this.#reference = this.createMachine('a machine');
   }
 
   /** The number of commands that the most advanced replica has applied. */
-  get count(): number {
-    return this.#reference.count;
+  get appliedCount(): number {
+    return this.#reference.appliedCount;
   }
 
-  subject(name: string): TrackedMachine {
+  createMachine(name: string): TrackedMachine {
     const machine = this.#world.settings.stateMachine();
     assertStateMachine(machine);
     if (machine === this.#reference?.machine)
       throw new TypeError('stateMachine must return a new instance on every call');
-    return { name, machine, count: 0, isRestored: false };
+    return { name, machine, appliedCount: 0, isRestored: false };
   }
 
   /**
@@ -71,32 +71,35 @@ export class Oracle {
    * Applies a batch of id-prefixed commands to one machine, and compares the results with the reference. Returns the
    * ids.
    */
-  apply(subject: TrackedMachine, batch: readonly Uint8Array[]): number[] {
+  apply(tracked: TrackedMachine, batch: readonly Uint8Array[]): number[] {
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
     const commands = batch.map((command) => command.subarray(COMMAND_ID_BYTES));
-    if (subject.count === this.count) {
+    if (tracked.appliedCount === this.appliedCount) {
       for (const id of ids) this.recordOutcome(id, 'applied');
-      this.#batchOutcomes.set(subject.count, { ids: ids.join(), results: this.#applyTo(this.#reference, commands) });
+      this.#batchOutcomes.set(tracked.appliedCount, {
+        ids: ids.join(),
+        results: this.#applyTo(this.#reference, commands),
+      });
       this.checkState(this.#reference);
     }
-    const step = this.#batchOutcomes.get(subject.count);
-    if (step?.ids !== ids.join())
+    const expected = this.#batchOutcomes.get(tracked.appliedCount);
+    if (expected?.ids !== ids.join())
       this.#world.fail(
         'consistency',
-        `${subject.name} received commands ${ids}, but other nodes received ${step?.ids}`,
+        `${tracked.name} received commands ${ids}, but other nodes received ${expected?.ids}`,
       );
-    for (const [i, result] of this.#applyTo(subject, commands).entries()) {
-      if (result !== step.results[i])
-        this.#failMismatch(subject, `result for ${previewBytes(commands[i])}`, result, step.results[i]);
+    for (const [i, result] of this.#applyTo(tracked, commands).entries()) {
+      if (result !== expected.results[i])
+        this.#failMismatch(tracked, `result for ${previewBytes(commands[i])}`, result, expected.results[i]);
     }
-    this.checkState(subject);
+    this.checkState(tracked);
     return ids;
   }
 
   /** Checks the invariant, and compares the state with the reference's state after the same number of commands. */
-  checkState(subject: TrackedMachine): void {
+  checkState(tracked: TrackedMachine): void {
     const { invariant, state } = this.#world.settings;
-    const { name, machine, count } = subject;
+    const { name, machine, appliedCount } = tracked;
     try {
       const verdict: unknown = invariant?.(machine);
       if (verdict === false) throw new Error('it returned false');
@@ -105,42 +108,45 @@ export class Oracle {
         throw new Error('it returned a promise, but must be synchronous');
       }
     } catch (cause) {
-      const message = `${name} violates the invariant after ${count} commands: ${errorMessage(cause)}`;
-      this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', message, cause);
+      const message = `${name} violates the invariant after ${appliedCount} commands: ${errorMessage(cause)}`;
+      this.#world.fail(tracked.isRestored ? 'snapshot' : 'invariant', message, cause);
     }
     if (state === undefined) return;
-    const actual = formatValue(this.#callGuarded(subject, 'state', () => state(machine)));
-    if (subject === this.#reference) this.#states.set(count, abbreviate(actual));
-    else if (abbreviate(actual) !== this.#states.get(count))
-      this.#failMismatch(subject, 'state', abbreviate(actual), this.#states.get(count));
+    const actual = formatValue(this.#callGuarded(tracked, 'state', () => state(machine)));
+    if (tracked === this.#reference) this.#states.set(appliedCount, abbreviate(actual));
+    else if (abbreviate(actual) !== this.#states.get(appliedCount))
+      this.#failMismatch(tracked, 'state', abbreviate(actual), this.#states.get(appliedCount));
   }
 
-  checkQuery(subject: TrackedMachine, query: unknown): void {
-    const actual = formatQueryResult(subject, query);
-    if (subject.count !== this.count) return;
+  checkQuery(tracked: TrackedMachine, query: unknown): void {
+    const actual = formatQueryResult(tracked, query);
+    if (tracked.appliedCount !== this.appliedCount) return;
     const expected = formatQueryResult(this.#reference, query);
-    if (actual !== expected) this.#failMismatch(subject, `result for query ${formatValue(query)}`, actual, expected);
+    if (actual !== expected) this.#failMismatch(tracked, `result for query ${formatValue(query)}`, actual, expected);
   }
 
-  async restore(subject: TrackedMachine, pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    subject.isRestored = true;
-    await subject.machine.restore(pieces);
+  async restore(tracked: TrackedMachine, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    tracked.isRestored = true;
+    await tracked.machine.restore(pieces);
   }
 
   /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
-  async checkFinalState(subjects: readonly TrackedMachine[]): Promise<void> {
-    for (const subject of subjects) {
-      if (subject.count !== this.count)
-        this.#world.fail('consistency', `${subject.name} applied only ${subject.count} of ${this.count} commands`);
-      await this.#compare(subject, this.#reference);
+  async checkFinalState(machines: readonly TrackedMachine[]): Promise<void> {
+    for (const tracked of machines) {
+      if (tracked.appliedCount !== this.appliedCount)
+        this.#world.fail(
+          'consistency',
+          `${tracked.name} applied only ${tracked.appliedCount} of ${this.appliedCount} commands`,
+        );
+      await this.#compare(tracked, this.#reference);
     }
-    const restoreTarget = this.subject('a machine');
-    for (const source of [this.#reference, this.subject('a new machine')]) {
+    const restoreTarget = this.createMachine('a machine');
+    for (const source of [this.#reference, this.createMachine('a new machine')]) {
       const pieces = streamOf(await this.#snapshotPieces(source));
       await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
         this.failWithException('snapshot', 'restore', cause),
       );
-      restoreTarget.count = source.count;
+      restoreTarget.appliedCount = source.appliedCount;
       await this.#compare(restoreTarget, source);
     }
   }
@@ -149,15 +155,15 @@ export class Oracle {
     this.#world.fail(check, `${call} threw: ${errorMessage(cause)}`, cause);
   }
 
-  async #compare(subject: TrackedMachine, other: TrackedMachine): Promise<void> {
-    const [actual, expected] = [await this.#stateOf(subject), await this.#stateOf(other)];
-    if (actual !== expected) this.#failMismatch(subject, 'state', actual, expected);
+  async #compare(tracked: TrackedMachine, reference: TrackedMachine): Promise<void> {
+    const [actual, expected] = [await this.#stateOf(tracked), await this.#stateOf(reference)];
+    if (actual !== expected) this.#failMismatch(tracked, 'state', actual, expected);
   }
 
-  async #stateOf(subject: TrackedMachine): Promise<string> {
+  async #stateOf(tracked: TrackedMachine): Promise<string> {
     const { state } = this.#world.settings;
-    if (state !== undefined) return formatValue(state(subject.machine));
-    const bytes = Buffer.concat(await this.#snapshotPieces(subject));
+    if (state !== undefined) return formatValue(state(tracked.machine));
+    const bytes = Buffer.concat(await this.#snapshotPieces(tracked));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
   }
 
@@ -171,13 +177,13 @@ export class Oracle {
     return pieces;
   }
 
-  #applyTo(subject: TrackedMachine, commands: readonly Uint8Array[]): string[] {
-    subject.count += commands.length;
+  #applyTo(tracked: TrackedMachine, commands: readonly Uint8Array[]): string[] {
+    tracked.appliedCount += commands.length;
     const call = `apply([${commands.map(previewBytes).join(', ')}])`;
-    return this.#callGuarded(subject, call, () =>
+    return this.#callGuarded(tracked, call, () =>
       applyChecked(
-        subject.machine,
-        commands.map((command) => copyWithPadding(subject.name, command)),
+        tracked.machine,
+        commands.map((command) => copyWithPadding(tracked.name, command)),
       ),
     ).map(formatValue);
   }
@@ -190,12 +196,17 @@ export class Oracle {
     }
   }
 
-  #failMismatch({ name, count, isRestored }: TrackedMachine, label: string, actual: string, expected = ''): never {
+  #failMismatch(
+    { name, appliedCount, isRestored }: TrackedMachine,
+    label: string,
+    actual: string,
+    expected = '',
+  ): never {
     const hint = isRestored
       ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
       : 'Does apply use a clock, randomness or anything outside its state? Does query or snapshot modify the state?';
     const comparison = `  found:    ${abbreviate(actual)}\n  expected: ${abbreviate(expected)}`;
-    const message = `after ${count} commands, ${name} has a different ${label}\n${comparison}\n  ${hint}`;
+    const message = `after ${appliedCount} commands, ${name} has a different ${label}\n${comparison}\n  ${hint}`;
     this.#world.fail(isRestored ? 'snapshot' : 'determinism', message);
   }
 }

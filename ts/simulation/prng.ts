@@ -63,7 +63,7 @@ export class Prng {
     return Array.from({ length: digits }, () => this.below(16).toString(16)).join('');
   }
 
-  seed(): number {
+  nextSeed(): number {
     return this.below(0x1_0000_0000);
   }
 }

@@ -59,13 +59,13 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     await nemesis.injectFaults(world.time.now() + durationMs);
     workload.isStopped = true;
     // Commands whose callers have timed out may still be applied, so wait until the count is stable.
-    for (let count = -1; count !== oracle.count; ) {
-      count = oracle.count;
+    for (let count = -1; count !== oracle.appliedCount; ) {
+      count = oracle.appliedCount;
       await world.sleep(TIMEOUT_MS);
       await catchUp();
     }
     await world.runInRealTime(() =>
-      oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.subject ?? [])),
+      oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.trackedMachine ?? [])),
     );
   }
 
@@ -76,5 +76,5 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   } finally {
     await Promise.all([...[...nodes].map((node) => node.destroy()), world.settle()]);
   }
-  return { seed, trace: world.trace.hash, applied: oracle.count, ...world.counts, faults: nemesis.counts };
+  return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...world.counts, faults: nemesis.counts };
 }

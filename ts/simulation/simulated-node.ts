@@ -25,7 +25,7 @@ interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
   readonly runtime: StateMachineRuntime;
-  readonly subject: TrackedMachine;
+  readonly trackedMachine: TrackedMachine;
 }
 
 /** One simulated node: an in-memory disk that survives crashes, and a process that can be crashed and restarted. */
@@ -77,7 +77,7 @@ export class SimulatedNode {
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
     world.trace.recordEvent(`node ${this.id} starts`);
-    this.process = { clock, node, runtime, subject: stateMachine.subject };
+    this.process = { clock, node, runtime, trackedMachine: stateMachine.tracked };
     runtime.rebuilt.catch(() => undefined); // reported through `onFailed`
     this.#workload.start(runtime, clock);
   }
@@ -95,7 +95,7 @@ export class SimulatedNode {
     this.#storage = null;
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
-    storage?.crash(this.#world.prng.seed());
+    storage?.crash(this.#world.prng.nextSeed());
     await this.#world.runInRealTime(
       async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()),
     );
@@ -123,7 +123,7 @@ export class SimulatedNode {
       stepDurationMs: () => prng.between(0.1, 1),
       onProgress: () => clock.poll(options.onProgress),
     });
-    clock.onRun = () => driver.work();
+    clock.onRun = () => driver.runPendingSteps();
     return storage;
   }
 

@@ -29,7 +29,7 @@ export class StorageDriver {
   }
 
   /** Runs storage steps one after another until no work remains. */
-  work(): void {
+  runPendingSteps(): void {
     const options = this.#options;
     if (this.#isWorking || !options.isOpen()) return;
     this.#isWorking = true;
@@ -37,7 +37,7 @@ export class StorageDriver {
       this.#isWorking = false;
       if (!options.isOpen() || options.isStalled() || !this.#storage.step()) return;
       options.onProgress();
-      this.work();
+      this.runPendingSteps();
     });
   }
 
@@ -48,7 +48,7 @@ export class StorageDriver {
   #updateClock(): void {
     if (!this.#options.isOpen()) return;
     this.#storage.setNow(Math.floor(this.#time.now()));
-    this.work();
+    this.runPendingSteps();
     this.#time.at(this.#time.now() + CLOCK_UPDATE_MS, () => this.#updateClock());
   }
 }

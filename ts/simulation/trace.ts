@@ -3,19 +3,19 @@ import { crc32 } from 'node:zlib';
 /** Records the events of a run, as a hash that distinguishes runs and optionally as log lines. */
 export class Trace {
   /** Receives log lines. Null if logging is disabled, in which case callers should not format any. */
-  readonly write: ((log: string) => void) | null;
+  readonly write: ((line: string) => void) | null;
   readonly #now: () => number;
   #crc = 0;
   #timedHash = 0x9e37_79b9;
   #eventCount = 0;
 
-  constructor(now: () => number, write: ((log: string) => void) | null) {
+  constructor(now: () => number, write: ((line: string) => void) | null) {
     this.#now = now;
     this.write = write;
   }
 
   /** Adds a delivered frame to the hash. */
-  bytes(from: number, to: number, bytes: Uint8Array): void {
+  recordFrame(from: number, to: number, bytes: Uint8Array): void {
     this.#crc = crc32(bytes, this.#crc);
     this.#mix(Math.imul(from, 31) ^ Math.imul(to, 1_000_003) ^ this.#crc);
   }

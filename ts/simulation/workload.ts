@@ -7,11 +7,11 @@ import { Prng } from './prng.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
-const CALLERS = 2;
-const BURST_MAX = 3;
+const CALLERS_PER_NODE = 2;
+const CONCURRENT_PROPOSALS_MAX = 3;
 const THINK_TIME_MS = 30;
 /** The limit per node. */
-export const COMMANDS_IN_FLIGHT_MAX = CALLERS * BURST_MAX;
+export const COMMANDS_IN_FLIGHT_MAX = CALLERS_PER_NODE * CONCURRENT_PROPOSALS_MAX;
 
 /** Simulated callers on every node, which propose commands, run queries and check the responses. */
 export class Workload {
@@ -30,7 +30,7 @@ export class Workload {
 
   /** Starts the callers of one process. They stop when the process ends. */
   start(runtime: StateMachineRuntime, clock: ProcessClock): void {
-    for (let i = 0; i < CALLERS; i++) this.#world.spawn(this.#runCaller(runtime, clock));
+    for (let i = 0; i < CALLERS_PER_NODE; i++) this.#world.spawn(this.#runCaller(runtime, clock));
   }
 
   async #runCaller(runtime: StateMachineRuntime, clock: ProcessClock): Promise<void> {
@@ -39,7 +39,10 @@ export class Workload {
       await new Promise<void>((resolve) => clock.after(prng.exponential(THINK_TIME_MS), resolve));
       if (this.isStopped) return;
       if (settings.query !== undefined && prng.chance(0.3)) await this.#query(runtime, settings.query(this.#userPrng));
-      else await Promise.all(Array.from({ length: 1 + prng.below(BURST_MAX) }, () => this.#propose(runtime)));
+      else
+        await Promise.all(
+          Array.from({ length: 1 + prng.below(CONCURRENT_PROPOSALS_MAX) }, () => this.#propose(runtime)),
+        );
     }
   }
 
@@ -47,16 +50,16 @@ export class Workload {
     const { settings, counts } = this.#world;
     const command = settings.command(this.#userPrng);
     assertBytes(command, 'command');
-    const numbered = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
-    const bytes = numbered.length - COMMAND_ID_BYTES;
+    const commandWithId = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
+    const bytes = commandWithId.length - COMMAND_ID_BYTES;
     if (bytes > settings.commandBytesMax)
       throw new RangeError(
         `a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`,
       );
     const id = ++this.#lastCommandId;
-    numbered.writeUInt32LE(id);
+    commandWithId.writeUInt32LE(id);
     try {
-      const result = await runtime.propose(numbered);
+      const result = await runtime.propose(commandWithId);
       if (result !== id) this.#world.fail('consistency', `command ${id} received the result of command ${result}`);
       counts.acknowledged += 1;
     } catch (error) {
@@ -67,7 +70,7 @@ export class Workload {
 
   async #query(runtime: StateMachineRuntime, query: unknown): Promise<void> {
     const consistency = this.#world.prng.pick(['linearizable', 'linearizable', 'stale'] as const);
-    const minCount = consistency === 'stale' ? 0 : this.#oracle.count;
+    const minCount = consistency === 'stale' ? 0 : this.#oracle.appliedCount;
     try {
       const observedCount = Number(await runtime.query(query, { consistency }));
       if (observedCount < minCount)

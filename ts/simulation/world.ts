@@ -35,7 +35,7 @@ export class World {
     const clock = new ProcessClock(this.time);
     this.hub = new MemoryHub({ clock, random: this.prng.next, delayMs: 0, jitterMs: 0, queueBytesMax: 64 * MiB });
     this.hub.faultModel = (from, to, frame) => this.networkFaults.planDelivery(from, to, frame);
-    this.hub.onDelivery = (from, to, frame) => this.trace.bytes(from, to, frame);
+    this.hub.onDelivery = (from, to, frame) => this.trace.recordFrame(from, to, frame);
   }
 
   sleep(ms: number): Promise<void> {

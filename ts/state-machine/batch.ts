@@ -27,15 +27,15 @@ export class BatchWriter {
   readonly #buffer = Buffer.allocUnsafeSlow(LIMITS.valueBytesMax);
   #end = HEADER_BYTES;
 
-  fits(bytes: number): boolean {
-    return this.#end + LENGTH_BYTES + bytes <= this.#buffer.length;
+  fits(commandBytes: number): boolean {
+    return this.#end + LENGTH_BYTES + commandBytes <= this.#buffer.length;
   }
 
-  add(command: Bytes, bytes: number): void {
-    const offset = this.#buffer.writeUInt32LE(bytes, this.#end);
+  add(command: Bytes, commandBytes: number): void {
+    const offset = this.#buffer.writeUInt32LE(commandBytes, this.#end);
     if (typeof command === 'string') this.#buffer.write(command, offset);
     else this.#buffer.set(command, offset);
-    this.#end = offset + bytes;
+    this.#end = offset + commandBytes;
   }
 
   /** Returns the encoded batch, which is valid until the next call of `add`. */
@@ -54,10 +54,10 @@ export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
   const commands: Uint8Array[] = [];
   let offset = HEADER_BYTES;
   while (offset + LENGTH_BYTES <= length) {
-    const bytes = view.getUint32(offset, true);
-    if (offset + LENGTH_BYTES + bytes > length) break;
-    commands.push(new Uint8Array(buffer, byteOffset + offset + LENGTH_BYTES, bytes));
-    offset += LENGTH_BYTES + bytes;
+    const commandBytes = view.getUint32(offset, true);
+    if (offset + LENGTH_BYTES + commandBytes > length) break;
+    commands.push(new Uint8Array(buffer, byteOffset + offset + LENGTH_BYTES, commandBytes));
+    offset += LENGTH_BYTES + commandBytes;
   }
   if (offset !== length)
     throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');

@@ -37,7 +37,7 @@ const DELETE_BYTES = 4 * MiB;
 const DELETE_KEYS_MAX = 4_096;
 
 export class JournalStore extends KeyValueClient {
-  readonly #utf8 = this.as('bytes', 'utf8');
+  readonly #textValues = this.as('bytes', 'utf8');
 
   /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
   async add(batch: Uint8Array, options: CallOptions): Promise<number> {
@@ -46,7 +46,7 @@ export class JournalStore extends KeyValueClient {
 
   /** Returns the journal's last position, using a linearizable read. */
   async lastPosition(options: CallOptions): Promise<number> {
-    return Number((await this.#utf8.get('j', options)) ?? 0);
+    return Number((await this.#textValues.get('j', options)) ?? 0);
   }
 
   /** Yields pages of the locally stored batches after `position`. Old batches may already have been deleted. */
@@ -57,7 +57,7 @@ export class JournalStore extends KeyValueClient {
   }
 
   async readHead(consistency: 'linearizable' | 'stale'): Promise<SnapshotHead> {
-    const text = await this.#utf8.get('h', { ...INTERNAL_CALL, consistency });
+    const text = await this.#textValues.get('h', { ...INTERNAL_CALL, consistency });
     return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as SnapshotHead);
   }
 
@@ -98,8 +98,8 @@ export class JournalStore extends KeyValueClient {
     return this.#writeIfCurrentSnapshot(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
   }
 
-  putHead(readHead: SnapshotHead): Promise<void> {
-    return this.#writeIfCurrentSnapshot(readHead.id, { put: 'h', value: JSON.stringify(readHead) });
+  putHead(head: SnapshotHead): Promise<void> {
+    return this.#writeIfCurrentSnapshot(head.id, { put: 'h', value: JSON.stringify(head) });
   }
 
   /** Deletes the chunks of the snapshots whose ids are in [first, end). */

@@ -118,8 +118,8 @@ class NativeStorage implements Storage {
     return callNative(() => this.#engine.hasUnreportedSplitChild());
   }
 
-  removeReplica(group: number, replica: number, tag: number): void {
-    callNative(() => this.#engine.removeGroup(group, replica, tag));
+  removeReplica(group: number, replicaId: number, tag: number): void {
+    callNative(() => this.#engine.removeGroup(group, replicaId, tag));
   }
 
   tombstones(): readonly ReplicaTombstone[] {

@@ -103,7 +103,7 @@ export interface StateMachine {
    */
   nextExpiry(group: number): number;
   /** Releases the RocksDB snapshot from which a scan reads its pages. Unknown ids are ignored. */
-  closeReadSnapshot(snapshotId: number): void;
+  closeReadSnapshot(readSnapshotId: number): void;
   /**
    * Pins the group's applied state as part of a cross-shard snapshot, a point-in-time view of several shards. Reads,
    * scans and streams that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
@@ -208,8 +208,8 @@ export class NativeStateMachine implements StateMachine {
     }
   }
 
-  closeReadSnapshot(snapshotId: number): void {
-    callNative(() => this.#engine.closeReadSnapshot(snapshotId));
+  closeReadSnapshot(readSnapshotId: number): void {
+    callNative(() => this.#engine.closeReadSnapshot(readSnapshotId));
   }
 
   getCached(group: number, key: Uint8Array, out: Uint8Array): number {

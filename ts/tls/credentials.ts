@@ -77,12 +77,12 @@ export function parseCredentials(
       throw invalidPemError(options, field, problem);
     }
   };
-  const read = (field: PemField): X509Certificate[] => {
+  const parseCertificateField = (field: PemField): X509Certificate[] => {
     if (MISSING_LINE_BREAK.test(pems[field] ?? ''))
       throw invalidPemError(options, field, 'lacks a line break between two certificates');
     return orThrow(field, 'is not a complete PEM certificate', () => parseCertificates(pems[field]));
   };
-  const [authorities, [leaf, ...intermediates]] = [read('ca'), read('cert')];
+  const [authorities, [leaf, ...intermediates]] = [parseCertificateField('ca'), parseCertificateField('cert')];
   const chain = leaf === undefined ? [] : buildChain(leaf, intermediates, authorities);
   if (leaf !== undefined) {
     const key = orThrow('key', 'is not a complete, unencrypted PEM private key', () =>
@@ -133,8 +133,8 @@ function buildChain(
 ): X509Certificate[] {
   // Prefer the issuers that a client with only the roots would find: first roots, then the intermediates in the
   // certificate file, then other CAs.
-  const issuers = [authorities.filter(isRoot), intermediates, authorities].flatMap((group) =>
-    group.toSorted((a, b) => expiryOf(b) - expiryOf(a)),
+  const issuers = [authorities.filter(isRoot), intermediates, authorities].flatMap((certificates) =>
+    certificates.toSorted((a, b) => expiryOf(b) - expiryOf(a)),
   );
   const chain = [leaf];
   for (const last of chain) {

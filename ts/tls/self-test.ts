@@ -13,8 +13,8 @@ import { describeCertificateError } from './error-messages.js';
  * @throws {@link EraftError} `ERAFT_TLS` if it fails.
  */
 export async function verifyWithSelfHandshake({ pems, context }: TlsCredentials): Promise<void> {
-  const clientStream: Duplex = pipeTo(() => serverStream);
-  const serverStream: Duplex = pipeTo(() => clientStream);
+  const clientStream: Duplex = duplexWritingTo(() => serverStream);
+  const serverStream: Duplex = duplexWritingTo(() => clientStream);
   const problem = await new Promise<string>((resolve) => {
     const onError = ({ code = 'UNSPECIFIED', message }: NodeJS.ErrnoException): void =>
       resolve(code === 'UNSPECIFIED' ? message : code);
@@ -38,7 +38,7 @@ export async function verifyWithSelfHandshake({ pems, context }: TlsCredentials)
     );
 }
 
-function pipeTo(other: () => Duplex): Duplex {
+function duplexWritingTo(other: () => Duplex): Duplex {
   return new Duplex({
     read: () => undefined,
     write(chunk, _encoding, done) {

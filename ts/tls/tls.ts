@@ -98,7 +98,7 @@ export class TlsContext {
    *   zero, it must be for any node and match the host. If omitted, it only has to match the host.
    */
   connect(target: TcpSocketConnectOpts & { readonly host: string }, expectedNodeId?: number): TLSSocket {
-    const check = (host: string, certificate: PeerCertificate): Error | undefined => {
+    const checkIdentity = (host: string, certificate: PeerCertificate): Error | undefined => {
       const problem =
         expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
       if (problem !== '') return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
@@ -109,7 +109,7 @@ export class TlsContext {
       ...(isIP(target.host) === 0 ? { servername: target.host } : {}),
       secureContext: this.credentials.context,
       rejectUnauthorized: true, // Overrides NODE_TLS_REJECT_UNAUTHORIZED.
-      checkServerIdentity: check,
+      checkServerIdentity: checkIdentity,
     }).setNoDelay(true);
   }
 

@@ -8,7 +8,7 @@ import type { NodeId } from './address.js';
 import type { Refusal } from './peer-error.js';
 
 /** The local state against which a peer's hello is validated. */
-export interface LocalView {
+export interface LocalIdentity {
   readonly bootstrapId: string;
   /** Empty if the cluster id is not known yet. */
   readonly clusterId: string;
@@ -35,19 +35,19 @@ export interface LocalView {
  *
  * @param dialledId - The id of the node that this node dialled, or null for an incoming connection.
  */
-export function validateHello(local: LocalView, hello: PeerHello, dialled: NodeId | null): Refusal | null {
+export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId: NodeId | null): Refusal | null {
   const { node } = hello;
   const clusterMismatch = checkCluster(local, hello);
   if (clusterMismatch !== null) return clusterMismatch;
   if (node === local.nodeId) {
     const isItself = hello.uid === local.uid;
-    if (isItself && dialled !== null && dialled !== node)
-      return refusal('ERAFT_CONFIG', `the address of node ${dialled} leads back to this node (${node})`);
+    if (isItself && dialledId !== null && dialledId !== node)
+      return refusal('ERAFT_CONFIG', `the address of node ${dialledId} leads back to this node (${node})`);
     const problem = isItself ? 'this node has connected to itself' : 'another node has the same id';
     return refusal('ERAFT_CONFIG', `${problem} (${node}): check the peer addresses and ids`);
   }
-  if (dialled !== null && node !== dialled) {
-    const reason = `the address of node ${dialled} leads to node ${node}`;
+  if (dialledId !== null && node !== dialledId) {
+    const reason = `the address of node ${dialledId} leads to node ${node}`;
     return refusal('ERAFT_CONFIG', reason);
   }
   if (hello.to !== local.nodeId) {
@@ -58,14 +58,14 @@ export function validateHello(local: LocalView, hello: PeerHello, dialled: NodeI
       `node ${local.nodeId} now runs at that address. If addresses have changed, update --peers on all nodes. Only if node ${hello.to} is permanently lost, run: eraft node replace ${hello.to} ${local.nodeId}`,
     );
   }
-  return checkUids(local, hello) ?? checkVersion(local, hello);
+  return checkDirectoryIds(local, hello) ?? checkVersion(local, hello);
 }
 
 /**
  * Compares the bootstrap ids, which are a hash of the cluster's name and initial nodes. Also compares the cluster ids
  * if both sides have one; a node learns its cluster id from the log.
  */
-function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
+function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
   const publicReason = 'this node belongs to a different cluster';
   if (bootstrapId !== local.bootstrapId) {
     const reason = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
@@ -79,7 +79,7 @@ function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHell
   );
 }
 
-function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusal | null {
+function checkDirectoryIds(local: LocalIdentity, { node, uid, knownUid }: PeerHello): Refusal | null {
   const recordedUid = local.memberUid(node);
   const code = 'ERAFT_IDENTITY_MISMATCH';
   // `knownUid` is the directory id that the peer has recorded for this node. Check it first: if this node was wiped, it
@@ -108,7 +108,7 @@ function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusa
   return null;
 }
 
-function checkVersion({ level }: LocalView, hello: PeerHello): Refusal | null {
+function checkVersion({ level }: LocalIdentity, hello: PeerHello): Refusal | null {
   const reason = checkBuildNotTooOld(level, hello);
   return reason === '' ? null : refusal('ERAFT_VERSION', `node ${hello.node}: ${reason}`);
 }

@@ -105,12 +105,12 @@ export class MemoryHub {
   }
 
   /** Replaces all current partitions with one that separates the given sets of nodes, in both directions. */
-  partition(...groups: readonly (readonly NodeId[])[]): void {
+  partition(...sides: readonly (readonly NodeId[])[]): void {
     this.#healAll();
-    for (const group of groups) {
-      for (const other of groups) {
-        if (group === other) continue;
-        for (const a of group) for (const b of other) this.partitionOneWay(a, b);
+    for (const side of sides) {
+      for (const otherSide of sides) {
+        if (side === otherSide) continue;
+        for (const a of side) for (const b of otherSide) this.partitionOneWay(a, b);
       }
     }
   }
@@ -280,8 +280,8 @@ export class MemoryNetwork implements Network {
     this.#hub.join(this);
   }
 
-  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
-    const frame = Buffer.concat([sealed, ...tail]);
+  send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
+    const frame = Buffer.concat([prefixAndHead, ...tail]);
     const queued = this.#connected.has(to) && this.#hub.transmit(this, to, frame);
     if (!queued) this.#counts.dropped++;
     else {

@@ -32,7 +32,7 @@ export interface NetworkHandler {
    * Returns null to accept a peer, or the reason to refuse it.
    * @param dialledId - The id of the node that this node dialled, or null for an incoming connection.
    */
-  validateHello(hello: PeerHello, dialled: NodeId | null): Refusal | null;
+  validateHello(hello: PeerHello, dialledId: NodeId | null): Refusal | null;
   /** Called with each accepted hello, during the handshake or later. */
   onHello(hello: PeerHello): void;
   /**
@@ -86,7 +86,7 @@ export interface Network {
    * @param onWritten - Called once, when `tail` has been written or discarded. Not called if this method returns false.
    * @returns False if the frame was dropped, because there is no connection or the peer's queue is full.
    */
-  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;
+  send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;
   /** Replaces the set of peers, and closes the connections to all other nodes. May be called before `start`. */
   setPeers(peers: PeerAddresses): void;
   /** Writes the frames queued since the last flush, with one system call per peer. */

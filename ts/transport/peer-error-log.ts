@@ -95,7 +95,7 @@ export class PeerErrorLog {
   onInvalidFrame(peer: Peer | undefined, connection: TcpConnection, error: unknown): void {
     if (peer !== undefined) peer.invalidFrames++;
     if (!this.#mayLog()) return;
-    const logFields = { event: 'invalid-frame', from: connection.remoteAddress, peer: connection.peer, error };
+    const logFields = { event: 'invalid-frame', from: connection.remoteAddress, peer: connection.peerId, error };
     this.#options.logger.warn('closed a peer connection after an invalid frame', logFields);
   }
 

@@ -34,13 +34,13 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 }
 
 /** Describes a failed dial. `closeReason` is reported if the socket error has no better explanation. */
-export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
+export function unreachableError({ host, port }: HostPort, connection: TcpConnection, closeReason: string): PeerError {
   const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined)
     return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE
-    : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
+    : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (closeReason || 'the peer closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
   return {
     source: 'network',

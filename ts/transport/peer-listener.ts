@@ -52,8 +52,8 @@ export class PeerListener {
   readonly #unauthenticated = new Set<TcpConnection>();
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // all open sockets; the server closes only after they have closed
-  #tlsGate: TlsAcceptor | undefined;
-  #problem = '';
+  #tlsAcceptor: TlsAcceptor | undefined;
+  #listenProblem = '';
   #closed = false;
 
   /** @throws EraftError `ERAFT_CONFIG` if the listen address is invalid. */
@@ -79,7 +79,7 @@ export class PeerListener {
         throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
       this.#retryListen(problem);
     }
-    this.#tlsGate = this.#options.tls?.createAcceptor({
+    this.#tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'nodes',
       onAccepted: (socket) => this.#startConnection(socket),
       encodeRejection: encodeTlsRefusal,
@@ -133,7 +133,7 @@ export class PeerListener {
 
   async close(): Promise<void> {
     this.#closed = true;
-    this.#tlsGate?.close();
+    this.#tlsAcceptor?.close();
     for (const connection of [...this.#unauthenticated, ...this.#joinRequests]) connection.close('closing');
     if (!this.#server.listening) return;
     const forceClose = this.#options.clock.after(CLOSE_TIMEOUT_MS, () => {
@@ -175,8 +175,8 @@ export class PeerListener {
   }
 
   #reportListenStatus(problem: string): void {
-    if (problem === this.#problem) return;
-    this.#problem = problem;
+    if (problem === this.#listenProblem) return;
+    this.#listenProblem = problem;
     this.#options.onListenStatus(problem);
   }
 
@@ -190,8 +190,8 @@ export class PeerListener {
     this.#sockets.add(socket);
     socket.on('close', () => this.#sockets.delete(socket));
     if (this.#options.tls === undefined) this.#startConnection(socket);
-    else if (this.#tlsGate === undefined) socket.destroy();
-    else this.#tlsGate.accept(socket);
+    else if (this.#tlsAcceptor === undefined) socket.destroy();
+    else this.#tlsAcceptor.accept(socket);
   }
 
   #startConnection(socket: Socket): void {
@@ -202,7 +202,7 @@ export class PeerListener {
 
   #evictIfFull(): void {
     const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
-    const unauthenticated = [...(this.#tlsGate?.pendingSockets ?? []), ...awaitingHello];
+    const unauthenticated = [...(this.#tlsAcceptor?.pendingSockets ?? []), ...awaitingHello];
     if (unauthenticated.length < UNAUTHENTICATED_MAX) return;
     const byAddress = new Map<string | undefined, Socket[]>();
     for (const socket of unauthenticated) {

@@ -42,7 +42,7 @@ const BYTES_PER_TICK_MIN = 16 * KiB;
  */
 export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
-  peer: NodeId;
+  peerId: NodeId;
   /**
    * The random id of the peer's current process, which changes when it restarts. Empty until the handshake completes.
    */
@@ -69,10 +69,10 @@ export class TcpConnection {
   #closed = false;
   #closeReason = '';
 
-  constructor(socket: Socket, reader: FrameReader, peer: NodeId, events: ConnectionEvents) {
+  constructor(socket: Socket, reader: FrameReader, peerId: NodeId, events: ConnectionEvents) {
     this.socket = socket;
     this.#reader = reader;
-    this.peer = peer;
+    this.peerId = peerId;
     this.#events = events;
     socket.setNoDelay(true);
     socket.on('error', (error) => {
@@ -98,8 +98,8 @@ export class TcpConnection {
   }
 
   /** Completes the handshake: records the peer's identity, and sets the maximum size of its frames. */
-  establish(peer: NodeId, incarnation: string, frameBytesMax: number): void {
-    this.peer = peer;
+  establish(peerId: NodeId, incarnation: string, frameBytesMax: number): void {
+    this.peerId = peerId;
     this.incarnation = incarnation;
     this.#reader.frameBytesMax = frameBytesMax;
   }
@@ -141,24 +141,24 @@ export class TcpConnection {
 
   /** Processes `bytes` bytes that were received directly into the frame reader's buffer. */
   onReceived(bytes: number): void {
-    this.#read(() => this.#reader.onReceived(bytes, this.#sink), bytes);
+    this.#read(() => this.#reader.onReceived(bytes, this.#handleFrame), bytes);
   }
 
   /** Processes bytes that were received in a separate buffer. */
   push(chunk: Uint8Array): void {
-    this.#read(() => this.#reader.push(chunk, this.#sink), chunk.length);
+    this.#read(() => this.#reader.push(chunk, this.#handleFrame), chunk.length);
   }
 
   /** Queues a frame, given as its start and its bulk data (`tail`). `flush` writes all queued frames at once. */
-  send(sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
+  send(prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
     if (this.#closed) return;
     if (!this.#corked) {
       this.#corked = true;
       this.socket.cork();
     }
-    stampPeerFrameSequence(sealed, this.sentFrames >>> 0);
-    this.socket.write(sealed);
-    this.sentBytes += sealed.length;
+    stampPeerFrameSequence(prefixAndHead, this.sentFrames >>> 0);
+    this.socket.write(prefixAndHead);
+    this.sentBytes += prefixAndHead.length;
     for (const [i, part] of tail.entries()) {
       this.socket.write(part, i === tail.length - 1 ? onWritten : undefined);
       this.sentBytes += part.length;
@@ -217,7 +217,7 @@ export class TcpConnection {
     }
   }
 
-  #sink = (kind: number, head: Uint8Array, tail: Uint8Array): void => {
+  #handleFrame = (kind: number, head: Uint8Array, tail: Uint8Array): void => {
     if (this.#closed) return;
     this.receivedFrames++;
     if (kind === PEER_FRAME.hello) this.#events.onHello(this, decodePeerHello(head));

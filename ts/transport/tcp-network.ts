@@ -40,17 +40,17 @@ export interface TcpNetworkOptions {
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
   /** The interval of the watchdog timer, which closes dead connections and sends keep-alives on idle ones. */
-  readonly pingMs?: number;
+  readonly watchdogIntervalMs?: number;
 }
 
-const PING_MS = 500;
+const WATCHDOG_INTERVAL_MS = 500;
 // A dialled connection that receives nothing for this many watchdog ticks is redialled. This also limits the time for
 // connecting and for the handshake.
 const SILENT_TICKS_MAX = 6;
 const STABLE_TICKS = 10; // after being connected for this many watchdog ticks, a peer's backoff is reset
 const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
 
-const PEER_RESTARTED = 'a new process of the peer has connected';
+const PEER_RESTARTED_REASON = 'a new process of the peer has connected';
 
 export class TcpNetwork implements Network {
   readonly #options: TcpNetworkOptions;
@@ -79,8 +79,8 @@ export class TcpNetwork implements Network {
     await this.#listener.open();
     for (const peer of this.#peers.values()) this.#dial(peer);
     this.#scheduleWatchdog();
-    this.#stopWatchingTls = this.#options.tls?.watch((trustReduced) => {
-      if (trustReduced) for (const id of this.#peers.keys()) this.disconnect(id);
+    this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
+      if (caRemoved) for (const id of this.#peers.keys()) this.disconnect(id);
     });
   }
 
@@ -117,7 +117,7 @@ export class TcpNetwork implements Network {
     if (peer.connected) this.#handler?.onConnected(peer.id, false);
   }
 
-  send(to: NodeId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
+  send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
     const connection = peer?.outbound;
     if (
@@ -129,7 +129,7 @@ export class TcpNetwork implements Network {
       if (peer !== undefined) peer.dropped++;
       return false;
     }
-    connection.send(sealed, tail, onWritten);
+    connection.send(prefixAndHead, tail, onWritten);
     this.#unflushed.add(connection);
     return true;
   }
@@ -217,7 +217,7 @@ export class TcpNetwork implements Network {
   readonly #dialledEvents: ConnectionEvents = {
     onHello: (connection, hello) => {
       const handler = this.#handler;
-      const peer = this.#peers.get(connection.peer);
+      const peer = this.#peers.get(connection.peerId);
       if (handler === null || peer === undefined) return;
       const refusal = handler.validateHello(hello, peer.id);
       if (refusal !== null) {
@@ -232,21 +232,21 @@ export class TcpNetwork implements Network {
       }
       connection.establish(peer.id, hello.incarnation, LIMITS.peerFrameBytesMax);
       if (peer.outbound !== undefined && peer.outbound.incarnation !== hello.incarnation) {
-        peer.outbound.close(PEER_RESTARTED);
+        peer.outbound.close(PEER_RESTARTED_REASON);
       }
       handler.onHello(hello);
       this.#updateConnected(peer);
     },
     onRefusal: (connection, refusal) =>
-      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal),
-    onFrame: (connection, kind, head, tail) => this.#handler?.onFrame(connection.peer, kind, head, tail),
+      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peerId), connection, refusal),
+    onFrame: (connection, kind, head, tail) => this.#handler?.onFrame(connection.peerId, kind, head, tail),
     onJoinFrame: () => {
       throw new Error('received a join frame on a dialled connection');
     },
     onInvalidFrame: (connection, error) =>
-      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peerId), connection, error),
     onClosed: (connection, reason) => {
-      const peer = this.#peers.get(connection.peer);
+      const peer = this.#peers.get(connection.peerId);
       if (peer === undefined || peer.inbound !== connection) return;
       peer.addToTotals(connection);
       peer.inbound = undefined;
@@ -286,14 +286,14 @@ export class TcpNetwork implements Network {
       const peer = this.#peers.get(hello.node) ?? this.setAddress(hello.node, hello.peerAddress);
       if (peer.connected && peer.inbound !== undefined && peer.inbound.incarnation !== hello.incarnation) {
         peer.duplicate?.connection.close('superseded by a newer connection for the same node');
-        peer.duplicate = { connection, hello, receivedBytes: peer.inbound.receivedBytes, ticks: 0 };
+        peer.duplicate = { connection, hello, receivedBytes: peer.inbound.receivedBytes, ticksWaited: 0 };
         return;
       }
       this.#adoptOutbound(handler, peer, connection, hello);
     },
     onRefusal: (connection, refusal) => {
       if (!connection.isEstablished) throw new Error('received a refusal before the hello');
-      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal);
+      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peerId), connection, refusal);
     },
     onFrame: () => {
       throw new Error('received a frame on a send-only connection');
@@ -304,11 +304,11 @@ export class TcpNetwork implements Network {
       this.#listener.handleJoinRequest(connection, frame, this.#handler);
     },
     onInvalidFrame: (connection, error) =>
-      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+      this.#errorLog.onInvalidFrame(this.#peers.get(connection.peerId), connection, error),
     onClosed: (connection) => {
       this.#listener.untrack(connection);
       this.#unflushed.delete(connection);
-      const peer = this.#peers.get(connection.peer);
+      const peer = this.#peers.get(connection.peerId);
       if (peer === undefined) return;
       peer.addToTotals(connection);
       if (peer.outbound === connection) peer.outbound = undefined;
@@ -322,7 +322,7 @@ export class TcpNetwork implements Network {
     // Close the old connections first, so that the handler learns that frames in flight may be lost.
     peer.outbound?.close('replaced by a newer connection');
     if (peer.inbound?.isEstablished === true && peer.inbound.incarnation !== hello.incarnation)
-      peer.inbound.close(PEER_RESTARTED);
+      peer.inbound.close(PEER_RESTARTED_REASON);
     connection.establish(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
     connection.sendHello(handler.hello(peer.id));
     peer.outbound = connection;
@@ -340,7 +340,8 @@ export class TcpNetwork implements Network {
   #checkDuplicate(handler: NetworkHandler, peer: Peer, duplicate: DuplicateConnection): void {
     const { inbound, outbound, hello } = peer;
     // Wait two ticks, so that the first process has had time to send a keep-alive.
-    if (++duplicate.ticks < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes) return;
+    if (++duplicate.ticksWaited < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes)
+      return;
     peer.duplicate = undefined;
     if (!duplicate.connection.isOpen || outbound === undefined || hello === undefined) return;
     const refusal = duplicateNodeRefusal(hello, outbound, duplicate.hello, duplicate.connection);
@@ -374,7 +375,7 @@ export class TcpNetwork implements Network {
 
   /** One timer for all connections. It sends keep-alives on idle ones, and closes dead ones. */
   #scheduleWatchdog(): void {
-    this.#watchdog = this.#options.clock.after(this.#options.pingMs ?? PING_MS, () => {
+    this.#watchdog = this.#options.clock.after(this.#options.watchdogIntervalMs ?? WATCHDOG_INTERVAL_MS, () => {
       this.#listener.watchdogTick();
       for (const peer of this.#peers.values()) this.#checkPeer(peer);
       if (!this.#closed) this.#scheduleWatchdog();

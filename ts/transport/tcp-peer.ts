@@ -16,7 +16,7 @@ export interface DuplicateConnection {
   readonly hello: PeerHello;
   /** The bytes received from the first process when the second one connected. */
   readonly receivedBytes: number;
-  ticks: number;
+  ticksWaited: number;
 }
 
 /**

@@ -55,7 +55,7 @@ const LIST = encodeMembersRequest({ type: 'list' });
 function readFrame(keys: readonly Uint8Array[]): Buffer {
   const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
-  return scratch.frame(1, 1, 5).fill(FRAME.read, 0, 1);
+  return scratch.encodeFrame(1, 1, 5).fill(FRAME.read, 0, 1);
 }
 
 export const CLIENT_FRAMES: Target = {
@@ -106,7 +106,7 @@ export const CLIENT_FRAMES: Target = {
   'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
   'close-view': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
   'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, {
-    backup: 1,
+    backupId: 1,
     node: 2,
     chunkIndex: 3,
     crossShardSnapshotId: 4,

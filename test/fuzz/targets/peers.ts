@@ -43,8 +43,8 @@ const peerFrame = afterHeader(PEER_PREFIX_BYTES);
 const payload = afterHeader(0);
 const FRAME_BYTES_MAX = 40;
 const TAIL_BYTES = 64;
-const FORWARD = { request: 1, deadlineMs: 2 };
-const OFFER = { transfer: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunks: 6, bytes: 7 };
+const FORWARD = { requestId: 1, deadlineMs: 2 };
+const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunkCount: 6, bytes: 7 };
 const MESSAGE_FIELDS = {
   from: 1,
   to: 2,
@@ -183,13 +183,13 @@ export const PEERS: Target = {
   'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
   'snapshot-want': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
     group: 1,
-    transfer: 2,
+    transferId: 2,
     nextChunk: 3,
     rejection: 'why',
   }),
   'snapshot-chunk': peerFrame(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
     group: 1,
-    transfer: 2,
+    transferId: 2,
     chunkIndex: 3,
   }),
   'snapshot-frame': {

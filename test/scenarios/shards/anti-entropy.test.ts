@@ -45,7 +45,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const { id, digit, metaLeader } = await remoteShard(store);
   await store.runFor(2_000);
   const groupIds = (): number[] =>
-    sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((group) => group.id) ?? []);
+    sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((group) => group.groupId) ?? []);
   const lastIndex = (): number =>
     Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];

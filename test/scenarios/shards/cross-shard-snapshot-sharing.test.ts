@@ -48,10 +48,10 @@ test('nodes at their limit of concurrent backups still send their shards to each
   await using store = await openThreeShards(5503);
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
-  for (let backup = 1; backup <= 16; backup++)
+  for (let backupId = 1; backupId <= 16; backupId++)
     store.sim
-      .kvNode(1 + (backup % 2))
-      .service.handle(encodeBackupRequest({ backup, node: 0, chunkIndex: 0 }), connection);
+      .kvNode(1 + (backupId % 2))
+      .service.handle(encodeBackupRequest({ backupId, node: 0, chunkIndex: 0 }), connection);
   await store.runUntil(() => responseKinds.length === 16, 'the first part of each backup');
   assert.deepEqual(responseKinds, Array(16).fill(FRAME.backupChunk));
 });

@@ -10,7 +10,7 @@ async function waitForAssignedReplicas(store: ShardedHarness, node: number): Pro
   const { shards } = await store.waitForStablePlacement();
   const assigned = shards.filter(({ nodes }) => nodes.includes(node)).map(({ id }) => id);
   const localShards = (): number[] =>
-    (store.sim.node(node).multiRaft?.replicas ?? []).map(({ id }) => id).filter((id) => id > 1);
+    (store.sim.node(node).multiRaft?.replicas ?? []).map(({ groupId }) => groupId).filter((id) => id > 1);
   await store.runUntil(
     () => String(localShards().sort()) === String(assigned.sort()),
     `node ${node} to have shards ${assigned}`,

@@ -10,7 +10,7 @@ function leaderships({ sim }: ShardedHarness): string[] {
   const descriptions = sim.ids.flatMap((id) =>
     (sim.node(id).multiRaft?.replicas ?? [])
       .filter(({ raft }) => raft.role === 'leader')
-      .map((group) => `group ${group.id}, term ${group.raft.term}: node ${id}`),
+      .map((group) => `group ${group.groupId}, term ${group.raft.term}: node ${id}`),
   );
   return descriptions.sort();
 }
@@ -63,7 +63,7 @@ test('in an unsharded store, a follower that cannot reach the leader catches up 
   const follower = (leader % 3) + 1;
   partitionPair(store, leader, follower);
   await store.runUntilDone(textKv.put('k', 'x'));
-  const commitAt = (id: number): number => sim.node(id).multiRaft?.metaGroup.raft.commit ?? 0;
+  const commitAt = (id: number): number => sim.node(id).multiRaft?.metaReplica.raft.commit ?? 0;
   const commit = commitAt(leader);
   await store.runUntil(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
 });
@@ -156,7 +156,7 @@ test('a rejected leadership transfer appends nothing to the log', async () => {
   await store.runUntilDone(store.textKv.put('k', 'x', { ttlMs: 1e8 }));
   const crashedNode = (sim.leader() % 3) + 1;
   await store.crash(crashedNode);
-  const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaGroup.raft.lastIndex ?? 0;
+  const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaReplica.raft.lastIndex ?? 0;
   const before = lastIndex();
   await assert.rejects(store.runUntilDone(store.cluster.lead(crashedNode, { timeoutMs: 1_000 })));
   assert.equal(lastIndex(), before);

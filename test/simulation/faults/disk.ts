@@ -84,7 +84,7 @@ export const bitRot: Fault = (sim) => {
   const victim = pickDiskToLose(sim);
   if (victim === null) return null;
   sim.faultBudget.markLost(victim);
-  const seed = sim.prng.seed();
+  const seed = sim.prng.nextSeed();
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   sim.enqueueTask(async () => {
     if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);

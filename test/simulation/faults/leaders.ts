@@ -16,7 +16,7 @@ function allLinksOf(sim: SimulationContext, id: number): Link[] {
 
 /** Picks a random group: the meta group or a shard. */
 function pickGroup({ nodes, prng }: SimulationContext): number {
-  const groups = new Set(nodes.flatMap(({ multiRaft }) => multiRaft?.replicas.map(({ id }) => id) ?? []));
+  const groups = new Set(nodes.flatMap(({ multiRaft }) => multiRaft?.replicas.map(({ groupId }) => groupId) ?? []));
   return groups.size > 1 ? prng.pick([...groups]) : META_GROUP;
 }
 

@@ -73,7 +73,7 @@ export interface ReadOptions {
 export function readFrame(keys: readonly string[], options: ReadOptions = {}): Buffer {
   const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
-  const frame = scratch.frame(
+  const frame = scratch.encodeFrame(
     options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable,
     0,
     options.minRevision ?? 0,

@@ -123,7 +123,7 @@ export class RaftHarness implements AsyncDisposable {
   raft(id: number): RaftNode {
     const peerEvents = this.#endpoints.get(id)?.handler;
     assert.ok(this.isUp(id) && peerEvents, `node ${id} is not running`);
-    return (peerEvents as PeerEvents<unknown>).multiRaft.metaGroup.raft;
+    return (peerEvents as PeerEvents<unknown>).multiRaft.metaReplica.raft;
   }
 
   disconnect(...ids: readonly number[]): void {

@@ -37,7 +37,7 @@ export async function runForAsync(sim: Simulation, ms: number): Promise<void> {
 
 /** Returns the node's replica of the group, or undefined if it has none. */
 export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Replica<PendingRequest> | undefined {
-  return sim.node(nodeId).multiRaft?.replicas.find((group) => group.id === groupId);
+  return sim.node(nodeId).multiRaft?.replicas.find((group) => group.groupId === groupId);
 }
 
 /** Stops the node's replica from applying entries. It still receives them. Returns a function that resumes apply. */

@@ -182,7 +182,7 @@ export class ClusterAdmin implements Cluster {
   }
 
   async nodes(options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return (await this.#requestMembers('the request to list nodes', { type: 'list' }, options)).nodes;
+    return (await this.#sendMembersRequest('the request to list nodes', { type: 'list' }, options)).nodes;
   }
 
   async remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
@@ -201,7 +201,7 @@ export class ClusterAdmin implements Cluster {
     const { shard, ...callOptions } = options ?? {};
     if (shard === undefined)
       return await this.#changeMembers({ type: 'lead', id: validateId(node, 'node') }, callOptions);
-    await this.#changeShards(
+    await this.#changePlacement(
       { type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') },
       callOptions,
     );
@@ -217,13 +217,13 @@ export class ClusterAdmin implements Cluster {
     joiningNode: Omit<MembershipChange & { readonly type: 'join' }, 'type'>,
     options?: CallOptions,
   ): Promise<MembersReply> {
-    return await this.#requestMembers('the join request', { type: 'join', ...joiningNode }, options);
+    return await this.#sendMembersRequest('the join request', { type: 'join', ...joiningNode }, options);
   }
 
   async shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
     validateOptionNames('shards', options, ['at', ...CALL_OPTION_NAMES]);
     const { at, ...callOptions } = options ?? {};
-    return await this.#requestShards(
+    return await this.#sendPlacementRequest(
       'the request to list shards',
       { type: 'shards', at: at === undefined ? at : validateId(at, 'at') },
       callOptions,
@@ -235,7 +235,7 @@ export class ClusterAdmin implements Cluster {
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
-    return await this.#changeShards({ type: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
+    return await this.#changePlacement({ type: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
   }
 
   async move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration> {
@@ -243,19 +243,22 @@ export class ClusterAdmin implements Cluster {
     const targetNodes = [...new Set(nodes.map((node: number) => validateId(node, 'node')))];
     if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
       throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${targetNodes.length}`);
-    return await this.#changeShards({ type: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes }, options);
+    return await this.#changePlacement(
+      { type: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes },
+      options,
+    );
   }
 
   async release(shard: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ type: 'release', shard: validateId(shard, 'shard') }, options);
+    return await this.#changePlacement({ type: 'release', shard: validateId(shard, 'shard') }, options);
   }
 
   async setReplicas(count: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ type: 'replicas', count: validateOddCount(count) }, options);
+    return await this.#changePlacement({ type: 'replicas', count: validateOddCount(count) }, options);
   }
 
   async setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits> {
-    const request = this.#requestMembers(
+    const request = this.#sendMembersRequest(
       'the request to change the split limits',
       { type: 'limits', ...validateSplitLimits(limits) },
       options,
@@ -264,14 +267,14 @@ export class ClusterAdmin implements Cluster {
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {
-    return (await awaitAdminChange(this.#requestMembers('the membership change', request, options), options)).nodes;
+    return (await awaitAdminChange(this.#sendMembersRequest('the membership change', request, options), options)).nodes;
   }
 
-  async #changeShards(request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
-    return await awaitAdminChange(this.#requestShards('the placement change', request, options), options);
+  async #changePlacement(request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
+    return await awaitAdminChange(this.#sendPlacementRequest('the placement change', request, options), options);
   }
 
-  #requestMembers(
+  #sendMembersRequest(
     description: string,
     request: MembersRequest,
     options: CallOptions | undefined,
@@ -286,7 +289,7 @@ export class ClusterAdmin implements Cluster {
     );
   }
 
-  #requestShards(
+  #sendPlacementRequest(
     description: string,
     request: PlacementRequest,
     options: CallOptions | undefined,

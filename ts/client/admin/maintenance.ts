@@ -49,14 +49,14 @@ async function* backupChunks(
   options: CallOptions | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
   const send = createAdminSender(deps, options);
-  const backup = randomJobId(deps);
-  let node = 0; // Zero until the first response names the node that produces the backup.
+  const backupId = randomJobId(deps);
+  let nodeId = 0; // Zero until the first response names the node that produces the backup.
   const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
     send(
       'the request for a backup chunk',
       FRAME.backup,
       FRAME.backupChunk,
-      encodeBackupRequest({ backup, node, chunkIndex }),
+      encodeBackupRequest({ backupId, node: nodeId, chunkIndex }),
       (body) => {
         const reply = decodeBackupReply(body);
         return { ...reply, data: reply.data.slice() };
@@ -64,9 +64,9 @@ async function* backupChunks(
     );
   let isComplete = false;
   try {
-    for (let part = 0; ; part++) {
-      const reply = await fetchChunk(part);
-      node = reply.node;
+    for (let chunkIndex = 0; ; chunkIndex++) {
+      const reply = await fetchChunk(chunkIndex);
+      nodeId = reply.node;
       // An empty chunk ends the backup.
       isComplete = reply.data.length === 0;
       if (isComplete) return;
@@ -75,7 +75,7 @@ async function* backupChunks(
   } finally {
     // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
     // timeout.
-    if (!isComplete && node !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
+    if (!isComplete && nodeId !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
   }
 }
 
@@ -88,9 +88,9 @@ export async function compactAllNodes(
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
   const send = createAdminSender(deps, options);
-  const job = randomJobId(deps);
+  const jobId = randomJobId(deps);
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
-    const request = encodeCompactRequest(job);
+    const request = encodeCompactRequest(jobId);
     const results = await send(
       'the compaction request',
       FRAME.compact,

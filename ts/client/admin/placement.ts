@@ -69,10 +69,10 @@ function decodeBase64(base64: string): OwnedBytes {
  * @param targetNodes - The target node ids, without duplicates.
  * @returns The warning, or an empty string if the move needs no confirmation.
  */
-export function moveWarning({ shards }: Configuration, id: number, targetNodes: readonly number[]): string {
-  const currentCount = shards.find((shard) => shard.id === id)?.nodes.length ?? 0;
+export function moveWarning({ shards }: Configuration, shardId: number, targetNodes: readonly number[]): string {
+  const currentCount = shards.find((shard) => shard.id === shardId)?.nodes.length ?? 0;
   if (targetNodes.length >= Math.min(3, currentCount)) return '';
-  return `shard ${id} would have ${targetNodes.length === 1 ? 'one copy' : `${targetNodes.length} copies`} instead of ${currentCount}`;
+  return `shard ${shardId} would have ${targetNodes.length === 1 ? 'one copy' : `${targetNodes.length} copies`} instead of ${currentCount}`;
 }
 
 /** Converts a configuration to the JSON that the HTTP API and the CLI print. */

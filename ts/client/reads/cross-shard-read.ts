@@ -86,18 +86,18 @@ export class CrossShardRead implements ReadLocation {
    * @returns Undefined if the round must be repeated, because a shard has split or the cross-shard snapshot was lost.
    */
   readRound(
-    shards: { shardForKey(key: Bytes): Shard | undefined },
+    shardMap: { shardForKey(key: Bytes): Shard | undefined },
     params: ReadParams,
   ): Promise<RoundResult | undefined> {
     const { pending } = this.#deps;
-    const groups = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
+    const keysByGroup = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
     for (const [keyIndex, key] of this.keys.entries()) {
-      const shard = shards.shardForKey(key);
+      const shard = shardMap.shardForKey(key);
       if (shard === undefined) return Promise.resolve(undefined);
-      const group = groups.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
-      groups.set(shard.group, group);
-      group.keyIndexes.push(keyIndex);
-      group.keys.push(key);
+      const shardKeys = keysByGroup.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
+      keysByGroup.set(shard.group, shardKeys);
+      shardKeys.keyIndexes.push(keyIndex);
+      shardKeys.keys.push(key);
     }
     const result: RoundResult = {
       versions: new Array(this.keys.length),
@@ -107,7 +107,7 @@ export class CrossShardRead implements ReadLocation {
     const shardCalls: ShardReadCall[] = [];
     this.#shardCalls = shardCalls;
     return new Promise((resolve, reject) => {
-      let remaining = groups.size;
+      let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
         for (const shardCall of shardCalls) pending.settle(shardCall);
         if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
@@ -118,7 +118,7 @@ export class CrossShardRead implements ReadLocation {
         else if (--remaining === 0) resolve(result);
       };
       try {
-        for (const { shard, keyIndexes, keys } of groups.values()) {
+        for (const { shard, keyIndexes, keys } of keysByGroup.values()) {
           const shardCall = new ShardReadCall(this.call, keyIndexes, result, onShardDone, fail);
           this.#deps.submit(shard, shardCall, keys, params, this.call.signal);
           shardCalls.push(shardCall);

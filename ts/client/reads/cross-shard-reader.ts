@@ -17,12 +17,12 @@ import type { ReadParams } from './pipeline.js';
 import { VersionCache } from './version-cache.js';
 
 /** The first round needs only versions, and may be stale. */
-const FIRST_COLLECT: ReadParams = {
+const FIRST_ROUND_PARAMS: ReadParams = {
   consistency: CONSISTENCY.stale,
   minRevision: 0,
   flags: READ_FLAG.absenceTokens | READ_FLAG.noValues,
 };
-const SECOND_COLLECT: ReadParams = {
+const LATER_ROUND_PARAMS: ReadParams = {
   consistency: CONSISTENCY.linearizable,
   minRevision: 0,
   flags: READ_FLAG.absenceTokens,
@@ -40,7 +40,7 @@ const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
  * For this long after a snapshot has failed to open, only calls for the same set of shards share a snapshot. The same
  * value is the timeout for opening those snapshots, because giving up early on a busy cluster would waste them.
  */
-const ISOLATION_MS = 10_000;
+const SEPARATE_SNAPSHOTS_MS = 10_000;
 /** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
 const ALL_SHARDS = '';
 
@@ -65,19 +65,19 @@ export class CrossShardReader {
   #waiters: SnapshotWaiter[] = [];
   /** The shard sets for which a snapshot is being opened. */
   readonly #openingSnapshots = new Set<string>();
-  #isolatedUntil = Number.NEGATIVE_INFINITY;
+  #separateSnapshotsUntil = Number.NEGATIVE_INFINITY;
   /** The number of keys of the calls that wait for a snapshot. */
   waitingKeys = 0;
 
   constructor(
     deps: PipelineDeps,
-    shards: ClientShardMap,
+    shardMap: ClientShardMap,
     singleRequests: SingleRequests,
     submit: CrossShardReadDeps['submit'],
   ) {
     this.#deps = deps;
     this.#readDeps = { pending: deps.pending, bytesMax: () => deps.channel.limits.frameBytesMax, submit };
-    this.#shardMap = shards;
+    this.#shardMap = shardMap;
     this.#singleRequests = singleRequests;
   }
 
@@ -98,9 +98,9 @@ export class CrossShardReader {
     const startedAt = this.#deps.turn.now();
     const read = new CrossShardRead(this.#readDeps, call, keys);
     let previousVersions =
-      this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_COLLECT))?.versions;
+      this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_ROUND_PARAMS))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
-      const current = await read.readRound(this.#shardMap, SECOND_COLLECT);
+      const current = await read.readRound(this.#shardMap, LATER_ROUND_PARAMS);
       if (
         current !== undefined &&
         previousVersions !== undefined &&
@@ -130,10 +130,10 @@ export class CrossShardReader {
    */
   flush(): void {
     if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
-    const isIsolated = this.#deps.turn.now() < this.#isolatedUntil;
+    const useSeparateSnapshots = this.#deps.turn.now() < this.#separateSnapshotsUntil;
     const waitersByShardSet = new Map<string, SnapshotWaiter[]>();
     for (const waiter of this.#waiters.splice(0)) {
-      const shardSet = isIsolated ? waiter.shardSet : ALL_SHARDS;
+      const shardSet = useSeparateSnapshots ? waiter.shardSet : ALL_SHARDS;
       if (this.#openingSnapshots.has(shardSet)) {
         this.#waiters.push(waiter);
         continue;
@@ -152,13 +152,13 @@ export class CrossShardReader {
     try {
       const options = {
         ranges: this.#snapshotRanges(waiters),
-        brief: true,
-        deadline: turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : ISOLATION_MS),
+        isShortLived: true,
+        deadline: turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS),
         signal: undefined,
       };
       snapshot = await CrossShardSnapshotHandle.open(channel, this.#singleRequests, options);
     } catch (error) {
-      this.#isolatedUntil = turn.now() + ISOLATION_MS;
+      this.#separateSnapshotsUntil = turn.now() + SEPARATE_SNAPSHOTS_MS;
       for (const { read, resolve, reject } of waiters) {
         if (EraftError.is(error) && isRetryableRead(error)) {
           read.snapshotError = error;
@@ -182,9 +182,10 @@ export class CrossShardReader {
    * to read a wider range. Each range ends at its key followed by a zero byte.
    */
   #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
-    const keys = new Map<number, Uint8Array>();
-    for (const { read } of waiters) for (const key of read.keys) keys.set(this.#shardMap.shardForKey(key).group, key);
-    return [...keys.values()].map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
+    const keyByGroup = new Map<number, Uint8Array>();
+    for (const { read } of waiters)
+      for (const key of read.keys) keyByGroup.set(this.#shardMap.shardForKey(key).group, key);
+    return [...keyByGroup.values()].map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
   }
 }
 

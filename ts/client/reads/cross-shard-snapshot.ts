@@ -23,7 +23,7 @@ export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
   readonly ranges: readonly Range[];
   /** True for a short-lived snapshot that serves one round of point reads. */
-  readonly brief: boolean;
+  readonly isShortLived: boolean;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
 }
@@ -37,18 +37,18 @@ export class CrossShardSnapshotHandle {
   readonly generation: number;
   readonly #channel: Channel;
   readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
-  readonly #brief: boolean;
+  readonly #isShortLived: boolean;
   readonly #unpin: () => void;
 
-  private constructor(channel: Channel, { id, shards }: CrossShardSnapshot, brief: boolean) {
-    this.#brief = brief;
+  private constructor(channel: Channel, { id, shards }: CrossShardSnapshot, isShortLived: boolean) {
+    this.#isShortLived = isShortLived;
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
     // A `neighbor` of 0 stops nodes from rejecting requests after a split: the snapshot keeps its original ranges.
     this.#shards = shards.map((entry) => ({
       ...entry,
-      shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 },
+      shard: { ...decodeRange(entry), group: entry.group, neighbor: 0 },
     }));
     this.#unpin = channel.pinConnection();
   }
@@ -63,14 +63,14 @@ export class CrossShardSnapshotHandle {
       .map(({ first, end }) => ({ first: toHex(first), end: toHex(end) }))
       .sort(compareByFirstKey);
     return await singleRequests.send({
-      frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.brief }),
+      frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.isShortLived }),
       kind: FRAME.crossShardSnapshot,
       responseKind: FRAME.crossShardSnapshotReply,
       description: 'the request for a cross-shard snapshot',
       deadline: options.deadline,
       signal: options.signal,
       generation: undefined,
-      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.brief),
+      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.isShortLived),
       discard: (snapshot) => snapshot.close(),
     });
   }
@@ -99,7 +99,7 @@ export class CrossShardSnapshotHandle {
     const channel = this.#channel;
     if (channel.isUp && channel.generation === this.generation)
       channel.send(
-        encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#brief }),
+        encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#isShortLived }),
         FRAME.crossShardSnapshot,
         META_GROUP,
         // The timeout in milliseconds.

@@ -125,7 +125,7 @@ export class ReadPipeline implements ReadLocation {
    * The sent batches without a response. An array, because there are few, and a Set would delay their garbage
    * collection (see base/number-map.ts).
    */
-  readonly #batches: ReadBatch[] = [];
+  readonly #sentBatches: ReadBatch[] = [];
   #lastError: EraftError | undefined;
 
   constructor(deps: PipelineDeps, owner: ReadPipelineOwner, group: number) {
@@ -141,7 +141,7 @@ export class ReadPipeline implements ReadLocation {
   }
 
   get isIdle(): boolean {
-    return this.#openBatches.length === 0 && this.#batches.length === 0;
+    return this.#openBatches.length === 0 && this.#sentBatches.length === 0;
   }
 
   /** Adds a read to a batch. If this throws an EraftError, the read was not added. */
@@ -164,7 +164,7 @@ export class ReadPipeline implements ReadLocation {
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
-      if (openBatch?.shard.neighbour === shard.neighbour && sameParams(openBatch.params, params)) return openBatch;
+      if (openBatch?.shard.neighbor === shard.neighbor && sameParams(openBatch.params, params)) return openBatch;
     }
     return this.#startBatch(shard, params);
   }
@@ -205,7 +205,7 @@ export class ReadPipeline implements ReadLocation {
   flush(): void {
     const { channel } = this.#deps;
     if (!channel.isUp || this.#backoff.isWaiting) return;
-    for (const batch of [...this.#batches]) {
+    for (const batch of [...this.#sentBatches]) {
       if (batch.isInFlight) continue;
       if (!batch.isAwaited) {
         this.#removeBatch(batch);
@@ -221,9 +221,9 @@ export class ReadPipeline implements ReadLocation {
   }
 
   #removeBatch(batch: ReadBatch): void {
-    const index = this.#batches.indexOf(batch);
+    const index = this.#sentBatches.indexOf(batch);
     if (index < 0) return;
-    this.#batches.splice(index, 1);
+    this.#sentBatches.splice(index, 1);
     this.#quota.release(batch.frame.length);
   }
 
@@ -234,9 +234,9 @@ export class ReadPipeline implements ReadLocation {
     backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (calls.some((call) => !call.isSettled)) {
-      batch = new ReadBatch(this, openBatch, scratch.frame(params.consistency, params.flags, params.minRevision));
+      batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision));
       for (const call of calls) call.location = batch;
-      this.#batches.push(batch);
+      this.#sentBatches.push(batch);
       this.#quota.acquire(batch.frame.length);
     }
     backlog.scratchPool.release(scratch);
@@ -248,7 +248,7 @@ export class ReadPipeline implements ReadLocation {
     let deadline = 0;
     for (const call of batch.calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
     const { channel, turn } = this.#deps;
-    channel.send(batch.frame, FRAME.read, this.group, deadline - turn.now(), batch, batch.shard.neighbour);
+    channel.send(batch.frame, FRAME.read, this.group, deadline - turn.now(), batch, batch.shard.neighbor);
   }
 
   onBatchResponse(batch: ReadBatch, body: Uint8Array): void {

@@ -34,7 +34,7 @@ const PAGE_BYTES_DEFAULT = 256 * 1024;
 const PAGE_REQUEST = 'the request for a scan page';
 
 export interface ScanDeps {
-  readonly source: TraceSource;
+  readonly traceSource: TraceSource;
   readonly channel: Channel;
   readonly singleRequests: SingleRequests;
   readonly shardMap: ClientShardMap;
@@ -64,7 +64,7 @@ interface Page<K, V> {
   readonly entries: readonly Entry<K, V>[];
   readonly revision: number;
   readonly hasMore: boolean;
-  readonly snapshot: number;
+  readonly snapshotId: number;
   readonly lastKey: Uint8Array | undefined;
 }
 
@@ -99,7 +99,7 @@ async function* scanPages<K, V>(
   const plan = parseScanOptions(options, deps.timeoutMs);
   const { reverse } = plan;
   // Group 0 does not exist, so `lastPage` does not constrain the first page.
-  const state: ScanState = { range: plan.range, limit: plan.limit, lastPage: { group: 0, revision: 0 } };
+  const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
   let unpin: (() => void) | undefined;
   const release = (): void => {
     if (state.readSnapshot !== undefined) releaseReadSnapshot(deps.channel, state.readSnapshot);
@@ -112,15 +112,15 @@ async function* scanPages<K, V>(
   const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
   signal?.addEventListener('abort', release);
   try {
-    while (state.limit > 0 && state.range !== EMPTY_RANGE) {
+    while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
       const fetchNext = (): Promise<FetchedPage<K, V>> => fetchPage(deps, codec, plan, state);
-      const { page, shard, generation } = await traced(deps.source, 'scan', undefined, fetchNext);
+      const { page, shard, generation } = await traced(deps.traceSource, 'scan', undefined, fetchNext);
       const { entries, lastKey, hasMore } = page;
       const { range, crossShardSnapshot } = state;
       const holdsSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
-      state.readSnapshot = holdsSnapshot ? { id: page.snapshot, shard, generation } : undefined;
+      state.readSnapshot = holdsSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
       if (holdsSnapshot) unpin ??= deps.channel.pinConnection();
-      state.limit -= entries.length;
+      state.limitLeft -= entries.length;
       state.lastPage = { group: shard.group, revision: page.revision };
       if (entries.length > 0) yield entries;
       state.range =
@@ -159,7 +159,7 @@ interface ReadSnapshot {
  */
 interface ScanState {
   range: Range;
-  limit: number;
+  limitLeft: number;
   lastPage: LastPage;
   readSnapshot?: ReadSnapshot | undefined;
   crossShardSnapshot?: CrossShardSnapshotHandle | undefined;
@@ -202,7 +202,7 @@ async function fetchPage<K, V>(
       readSnapshot === undefined &&
       rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE
     ) {
-      const options = { ranges: [state.range], brief: false, deadline, signal: plan.signal };
+      const options = { ranges: [state.range], isShortLived: false, deadline, signal: plan.signal };
       state.crossShardSnapshot = await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, options);
       deps.assertOpen();
       continue;
@@ -238,14 +238,14 @@ async function fetchPageFromShard<K, V>(
   shard: Shard,
   deadline: number,
 ): Promise<FetchedPage<K, V>> {
-  const limit = Math.min(state.limit, LIMITS.scanPageEntriesMax);
+  const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
   const { linearizable, reverse, keysOnly, pageBytes } = plan;
-  const snapshot = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
-  const revision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
-  const minRevision = Math.max(plan.minRevision, revision);
+  const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
+  const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
+  const minRevision = Math.max(plan.minRevision, lastPageRevision);
   const { first, end } = clampToShard(state.range, shard);
   let generation = 0;
-  const raw = await deps.singleRequests.send({
+  const rawPage = await deps.singleRequests.send({
     frame: encodeScanRequest({
       linearizable,
       minRevision,
@@ -255,13 +255,13 @@ async function fetchPageFromShard<K, V>(
       keysOnly,
       limit,
       pageBytes,
-      snapshot,
+      snapshot: snapshotId,
     }),
     kind: FRAME.scan,
     responseKind: FRAME.scanPage,
     group: shard.group,
     // A snapshot keeps its range after a split. Zero stops nodes from rejecting the request because of one.
-    neighbour: state.readSnapshot === undefined ? shard.neighbour : 0,
+    neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
     description: PAGE_REQUEST,
     noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
     deadline,
@@ -269,25 +269,25 @@ async function fetchPageFromShard<K, V>(
     generation: state.readSnapshot?.generation,
     decode: (body) => {
       generation = deps.channel.generation;
-      return copyPage(body, limit, snapshot);
+      return copyPage(body, limit, snapshotId);
     },
   });
-  const entries = raw.entries.map((entry) => ({
+  const entries = rawPage.entries.map((entry) => ({
     key: codec.key(entry.key),
     value: codec.value(entry.value),
     revision: entry.revision,
   }));
-  return { page: { ...raw, entries, lastKey: raw.lastKey }, shard, generation };
+  return { page: { ...rawPage, entries, lastKey: rawPage.lastKey }, shard, generation };
 }
 
 type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
-function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnedBytes, OwnedBytes> {
+function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<OwnedBytes, OwnedBytes> {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
   // Real snapshot ids are greater than the special values in `SNAPSHOT`.
-  if (snapshot !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
+  if (snapshotId !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)
     throw malformed('snapshot page without a snapshot id');
   const entries: RawEntry[] = [];
   let lastKey: Uint8Array | undefined;
@@ -298,7 +298,7 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<Owned
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
   if (lastKey !== undefined) lastKey = new Uint8Array(lastKey);
-  return { entries, revision: page.revision, hasMore: page.more, snapshot: page.snapshot, lastKey };
+  return { entries, revision: page.revision, hasMore: page.more, snapshotId: page.snapshot, lastKey };
 }
 
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */

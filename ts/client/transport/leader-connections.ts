@@ -20,7 +20,7 @@ export interface LeaderConnectionsOptions {
   /** Delivers a frame, which is valid only during the call. */
   onFrame(frame: Uint8Array): void;
   /** Reports requests that will receive no response, and may or may not have reached the node. */
-  onLost(requests: readonly number[], reason: EraftError): void;
+  onLost(requestIds: readonly number[], reason: EraftError): void;
 }
 
 /** Leaders beyond this number are reached through the main connection. */
@@ -60,11 +60,11 @@ export class LeaderConnections {
    */
   send(frame: Uint8Array, mainNodeId: number | undefined): boolean {
     if (this.#leaders.size === 0) return false;
-    const { kind, group, request } = readFrameHeader(frame);
+    const { kind, group, request: requestId } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
     if (leader === undefined || leader.id === mainNodeId || !DIRECT_FRAME_KINDS.has(kind)) return false;
     if (kind === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) return false;
-    return this.#connectionTo(leader.address)?.send(frame, request) ?? false;
+    return this.#connectionTo(leader.address)?.send(frame, requestId) ?? false;
   }
 
   /**
@@ -133,12 +133,12 @@ class LeaderConnection {
    * Sends the frame and returns true if the connection is ready. Otherwise returns false, and starts connecting if
    * necessary.
    */
-  send(frame: Uint8Array, request: number): boolean {
+  send(frame: Uint8Array, requestId: number): boolean {
     this.#wasUsed = true;
     if (this.#backoff.isWaiting) return false;
     if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
     if (this.#socket?.welcome === undefined) return false;
-    this.#unanswered.add(request, true);
+    this.#unanswered.add(requestId, true);
     this.#socket.send(frame);
     return true;
   }
@@ -166,9 +166,9 @@ class LeaderConnection {
       },
       onClosed: (_, reason) => {
         this.#socket = undefined;
-        const lost = this.#unanswered.entries().map(([request]) => request);
+        const lostRequestIds = this.#unanswered.entries().map(([requestId]) => requestId);
         this.#unanswered.clear();
-        this.#options.onLost(lost, reason);
+        this.#options.onLost(lostRequestIds, reason);
       },
     });
   }

@@ -116,24 +116,24 @@ export class MessageReader {
     const available = this.#bufferedBytes - offset;
     if (available < 2) return 2;
     const buffer = this.#buffer;
-    const first = buffer[offset] ?? 0;
-    const second = buffer[offset + 1] ?? 0;
-    this.#final = (first & FINAL) !== 0;
-    this.#opcode = first & 0x0f;
+    const firstByte = buffer[offset] ?? 0;
+    const secondByte = buffer[offset + 1] ?? 0;
+    this.#final = (firstByte & FINAL) !== 0;
+    this.#opcode = firstByte & 0x0f;
     this.#headerBytes = 2;
-    let length = second;
+    let length = secondByte;
     // 126 and 127 mean that a 16-bit or 64-bit length follows.
-    if (second === 126) {
+    if (secondByte === 126) {
       if (available < 4) return 4;
       this.#headerBytes = 4;
       length = buffer.readUInt16BE(offset + 2);
-    } else if (second === 127) {
+    } else if (secondByte === 127) {
       if (available < 10) return 10;
       this.#headerBytes = 10;
       length = buffer.readUInt32BE(offset + 2) * 2 ** 32 + buffer.readUInt32BE(offset + 6);
     }
-    if ((first & RESERVED) !== 0) throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
-    if ((second & MASKED) !== 0) throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
+    if ((firstByte & RESERVED) !== 0) throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
+    if ((secondByte & MASKED) !== 0) throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
     if ((this.#opcode & CONTROL) !== 0) {
       if (this.#opcode > OPCODE.pong)
         throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);

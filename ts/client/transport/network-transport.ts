@@ -89,14 +89,14 @@ export class NetworkTransport implements ClientTransport {
   readonly #backoff: Backoff;
   #events: TransportEvents | undefined;
   #stopWatchingTls: (() => void) | undefined;
-  #cluster: string;
+  #clusterId: string;
   /** The configured endpoints, followed by the discovered ones. */
   #endpoints: readonly string[];
   /** The main connection. Undefined while disconnected. */
-  #current: NodeSocket | undefined;
+  #mainSocket: NodeSocket | undefined;
   readonly #leaderConnections: LeaderConnections;
   /** The socket that becomes the main connection if its handshake succeeds. */
-  #dialling: NodeSocket | undefined;
+  #diallingSocket: NodeSocket | undefined;
   #leader: Leader | undefined;
   /**
    * The index of the next endpoint to dial. The two fields below count this round's attempts and its permanent
@@ -127,7 +127,7 @@ export class NetworkTransport implements ClientTransport {
   constructor(options: NetworkTransportOptions, listener: ConnectionListener) {
     this.#options = options;
     this.#listener = listener;
-    this.#cluster = options.cluster;
+    this.#clusterId = options.cluster;
     this.#endpoints = options.endpoints;
     this.#nextEndpointIndex = Math.floor(options.random() * options.endpoints.length);
     this.#backoff = new Backoff(options.clock, options.random, { initialMs: 50, maxMs: 2_000 });
@@ -145,17 +145,17 @@ export class NetworkTransport implements ClientTransport {
       if (!caRemoved) return;
       const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
       this.#leaderConnections.failAll(reason);
-      this.#current?.fail(reason);
+      this.#mainSocket?.fail(reason);
     });
     this.#dialNext();
   }
 
   send(frame: Uint8Array): void {
-    if (!this.#leaderConnections.send(frame, this.#current?.welcome?.node)) this.#current?.send(frame);
+    if (!this.#leaderConnections.send(frame, this.#mainSocket?.welcome?.node)) this.#mainSocket?.send(frame);
   }
 
   fail(reason: EraftError): void {
-    if (!this.#leaderConnections.fail(reason)) this.#current?.fail(reason);
+    if (!this.#leaderConnections.fail(reason)) this.#mainSocket?.fail(reason);
   }
 
   setShardLeader(group: number, leader: Leader): void {
@@ -206,10 +206,10 @@ export class NetworkTransport implements ClientTransport {
     this.#cancelLeaderlessTimer();
     this.#followTimer?.cancel();
     this.#leaderConnections.close();
-    this.#dialling?.close();
-    this.#current?.close();
-    this.#dialling = undefined;
-    this.#current = undefined;
+    this.#diallingSocket?.close();
+    this.#mainSocket?.close();
+    this.#diallingSocket = undefined;
+    this.#mainSocket = undefined;
   }
 
   get #isPinned(): boolean {
@@ -220,8 +220,8 @@ export class NetworkTransport implements ClientTransport {
   #switchToLeader(): void {
     const leader = this.#leader;
     if (this.#isPinned) return;
-    if (this.#current === undefined || this.#dialling !== undefined || this.#followTimer !== undefined) return;
-    if (leader === undefined || leader.id === this.#current.welcome?.node || !isEndpoint(leader.address)) return;
+    if (this.#mainSocket === undefined || this.#diallingSocket !== undefined || this.#followTimer !== undefined) return;
+    if (leader === undefined || leader.id === this.#mainSocket.welcome?.node || !isEndpoint(leader.address)) return;
     const { clock } = this.#options;
     const delayMs = this.#followNotBefore - clock.now();
     if (delayMs > 0) {
@@ -237,9 +237,9 @@ export class NetworkTransport implements ClientTransport {
 
   /** Dials the next endpoint while connected to a node that has no leader. */
   #tryAnotherNode(): void {
-    const currentAddress = this.#current?.address;
+    const currentAddress = this.#mainSocket?.address;
     if (currentAddress === undefined) return;
-    if (this.#dialling === undefined) this.#dial(this.#nextEndpoint(currentAddress));
+    if (this.#diallingSocket === undefined) this.#dial(this.#nextEndpoint(currentAddress));
     this.reportNoLeader(); // Repeat until some node reports a leader.
   }
 
@@ -264,7 +264,7 @@ export class NetworkTransport implements ClientTransport {
    * @param lostAddress - The address of the connection that was just lost. Another endpoint is preferred.
    */
   #dialNext(lostAddress = ''): void {
-    if (this.#events === undefined || this.#current !== undefined || this.#dialling !== undefined) return;
+    if (this.#events === undefined || this.#mainSocket !== undefined || this.#diallingSocket !== undefined) return;
     const leader = this.#leader;
     if (this.#attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {
       this.#leader = undefined; // Try it only once: if it is unreachable, it may no longer be the leader.
@@ -276,10 +276,10 @@ export class NetworkTransport implements ClientTransport {
   }
 
   #dial(address: string): void {
-    this.#dialling = this.#createSocket(address, {
+    this.#diallingSocket = this.#createSocket(address, {
       onWelcome: (socket, welcome) => this.#onWelcome(socket, welcome),
       onFrame: (socket, frame) => {
-        if (socket === this.#current) this.#events?.onFrame(frame);
+        if (socket === this.#mainSocket) this.#events?.onFrame(frame);
       },
       onClosed: (socket, reason) => this.#onSocketClosed(socket, reason),
     });
@@ -288,23 +288,23 @@ export class NetworkTransport implements ClientTransport {
   #createSocket(address: string, events: SocketEvents, features?: Features): NodeSocket {
     const { clock, name, connectTimeoutMs, silenceMs, dial, tls } = this.#options;
     return new NodeSocket(
-      { address, cluster: this.#cluster, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
+      { address, cluster: this.#clusterId, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
       events,
     );
   }
 
   #onWelcome(socket: NodeSocket, welcome: Welcome): void {
-    const previousSocket = this.#current;
-    this.#dialling = undefined;
+    const previousSocket = this.#mainSocket;
+    this.#diallingSocket = undefined;
     // A pinned connection is kept, unless its node has no leader: then no request could make progress there.
     if (previousSocket !== undefined && this.#isPinned && this.#leaderlessTimer === undefined) {
       socket.close();
       return;
     }
-    this.#current = socket;
+    this.#mainSocket = socket;
     this.#isNodeRemoved = false;
     // Sessions and revisions are meaningless in another cluster, so accept only this cluster from now on.
-    this.#cluster = welcome.cluster;
+    this.#clusterId = welcome.cluster;
     this.#beginRound();
     this.#connectedAt = this.#options.clock.now();
     if (previousSocket !== undefined) {
@@ -318,8 +318,8 @@ export class NetworkTransport implements ClientTransport {
   }
 
   #onSocketClosed(socket: NodeSocket, reason: EraftError): void {
-    if (socket === this.#current) {
-      this.#current = undefined;
+    if (socket === this.#mainSocket) {
+      this.#mainSocket = undefined;
       this.#disconnectedAt = this.#options.clock.now();
       this.#cancelLeaderlessTimer();
       this.#listener.onDisconnected(reason);
@@ -328,9 +328,9 @@ export class NetworkTransport implements ClientTransport {
       this.#reconnect(socket.address);
       return;
     }
-    if (socket !== this.#dialling) return;
-    this.#dialling = undefined;
-    if (this.#current !== undefined) {
+    if (socket !== this.#diallingSocket) return;
+    this.#diallingSocket = undefined;
+    if (this.#mainSocket !== undefined) {
       // Keep the current connection, unless the leader has changed again.
       if (this.#leader?.address !== socket.address) this.#switchToLeader();
       else if (this.#isNodeRemoved) this.reportNoLeader(); // A removed node may never report another leader, so search for one.
@@ -387,7 +387,7 @@ export class NetworkTransport implements ClientTransport {
   #end(cause: EraftError): void {
     const events = this.#events;
     const message =
-      `cluster ${this.#cluster} was replaced: all endpoints now belong to a recreated or restored cluster. ` +
+      `cluster ${this.#clusterId} was replaced: all endpoints now belong to a recreated or restored cluster. ` +
       'Connect a new client to use it';
     this.close();
     this.#listener.onEnded();

@@ -61,9 +61,9 @@ export interface SocketOptions {
 }
 
 export interface SocketEvents {
-  onWelcome(socket: NodeSocket, response: Welcome): void;
+  onWelcome(socket: NodeSocket, welcome: Welcome): void;
   /** Delivers a frame that arrived after the handshake. It is valid only during the call. */
-  onFrame(socket: NodeSocket, bytes: Uint8Array): void;
+  onFrame(socket: NodeSocket, frame: Uint8Array): void;
   /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
   onClosed(socket: NodeSocket, reason: EraftError): void;
 }

@@ -147,10 +147,10 @@ export class WebSocketClient implements MessageSink {
 
   // Receiving.
 
-  #onData(bytes: number, buffer: Uint8Array): void {
+  #onData(byteCount: number, buffer: Uint8Array): void {
     try {
-      if (this.#state === 'open') this.#reader.onReceived(bytes);
-      else if (this.#state === 'dialling') this.#onHandshakeData(buffer.subarray(0, bytes));
+      if (this.#state === 'open') this.#reader.onReceived(byteCount);
+      else if (this.#state === 'dialling') this.#onHandshakeData(buffer.subarray(0, byteCount));
     } catch (error) {
       if (!(error instanceof WebSocketProtocolError)) throw error;
       if (this.#state === 'open') this.#startClose(error.code);
@@ -160,13 +160,13 @@ export class WebSocketClient implements MessageSink {
 
   #onHandshakeData(bytes: Uint8Array): void {
     const response = Buffer.concat([this.#handshakeResponse, bytes]);
-    const end = response.indexOf(HEADERS_END);
-    if (end < 0 && response.length < RESPONSE_BYTES_MAX) {
+    const headersEnd = response.indexOf(HEADERS_END);
+    if (headersEnd < 0 && response.length < RESPONSE_BYTES_MAX) {
       this.#handshakeResponse = response;
       return;
     }
-    const head = response.toString('latin1', 0, Math.max(end, 0));
-    const bodyOffset = end + HEADERS_END.length;
+    const head = response.toString('latin1', 0, Math.max(headersEnd, 0));
+    const bodyOffset = headersEnd + HEADERS_END.length;
     if (response.length < Math.min(bodyOffset + rejectionBodyBytes(head), RESPONSE_BYTES_MAX)) {
       this.#handshakeResponse = response; // Wait for the rest of the body, which explains the rejection.
       return;
@@ -206,18 +206,18 @@ export class WebSocketClient implements MessageSink {
   // Sending.
 
   #writeFrame(opcode: number, payload: Uint8Array): void {
-    const bytes = payload.length;
-    if (this.#sendBufferBytes + HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) this.#flush();
-    if (HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) {
-      const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + bytes);
-      const offset = writeHeader(frame, 0, opcode, bytes);
+    const payloadBytes = payload.length;
+    if (this.#sendBufferBytes + HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) this.#flush();
+    if (HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) {
+      const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + payloadBytes);
+      const offset = writeHeader(frame, 0, opcode, payloadBytes);
       frame.set(payload, offset);
-      this.#socket.write(frame.subarray(0, offset + bytes));
+      this.#socket.write(frame.subarray(0, offset + payloadBytes));
       return;
     }
-    this.#sendBufferBytes = writeHeader(this.#sendBuffer, this.#sendBufferBytes, opcode, bytes);
+    this.#sendBufferBytes = writeHeader(this.#sendBuffer, this.#sendBufferBytes, opcode, payloadBytes);
     this.#sendBuffer.set(payload, this.#sendBufferBytes);
-    this.#sendBufferBytes += bytes;
+    this.#sendBufferBytes += payloadBytes;
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     nextTick(this.#scheduledFlush);
@@ -282,23 +282,23 @@ export class WebSocketClient implements MessageSink {
  * Writes a frame header at `start`, and returns the offset after it. A length byte of 126 or 127 means that a 16-bit or
  * 64-bit length follows.
  */
-function writeHeader(out: Uint8Array, start: number, opcode: number, bytes: number): number {
+function writeHeader(out: Uint8Array, start: number, opcode: number, payloadBytes: number): number {
   let offset = start;
   out[offset++] = FINAL | opcode;
-  if (bytes < 126) {
-    out[offset++] = MASKED | bytes;
-  } else if (bytes < 0x1_0000) {
+  if (payloadBytes < 126) {
+    out[offset++] = MASKED | payloadBytes;
+  } else if (payloadBytes < 0x1_0000) {
     out[offset++] = MASKED | 126;
-    out[offset++] = bytes >>> 8;
-    out[offset++] = bytes;
+    out[offset++] = payloadBytes >>> 8;
+    out[offset++] = payloadBytes;
   } else {
     out[offset++] = MASKED | 127;
     out.fill(0, offset, offset + 4); // The high 32 bits of the length are always zero.
     offset += 4;
-    out[offset++] = bytes >>> 24;
-    out[offset++] = bytes >>> 16;
-    out[offset++] = bytes >>> 8;
-    out[offset++] = bytes;
+    out[offset++] = payloadBytes >>> 24;
+    out[offset++] = payloadBytes >>> 16;
+    out[offset++] = payloadBytes >>> 8;
+    out[offset++] = payloadBytes;
   }
   out[offset++] = 0; // The masking key.
   out[offset++] = 0;

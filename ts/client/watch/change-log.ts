@@ -105,12 +105,12 @@ export async function fetchChanges(
 
 function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
-  const copies = new SliceCopier(body, body.length);
+  const copier = new SliceCopier(body, body.length);
   const changes: RawChange[] = [];
   while (page.next()) {
     const { kind, cause, revision, keyStart, valueStart, valueEnd } = page;
-    const key = copies.copy(keyStart, valueStart - keyStart);
-    changes.push({ kind, cause, revision, key, value: copies.copy(valueStart, valueEnd - valueStart) });
+    const key = copier.copy(keyStart, valueStart - keyStart);
+    changes.push({ kind, cause, revision, key, value: copier.copy(valueStart, valueEnd - valueStart) });
   }
   return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }

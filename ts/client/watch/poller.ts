@@ -136,13 +136,16 @@ export async function* pollChanges(
   for (const shardCursor of shardCursors) poller.poll(shardCursor, true, shardCursors.length);
   for (;;) {
     const pages = await poller.takePages();
-    const next = new Map([...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]));
-    shardCursors = shardCursors.flatMap((shardCursor) => next.get(shardCursor) ?? shardCursor);
+    const advancedCursors = new Map(
+      [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
+    );
+    shardCursors = shardCursors.flatMap((shardCursor) => advancedCursors.get(shardCursor) ?? shardCursor);
     const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
     if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
     for (const [previous, page] of pages) {
       const hasMore = page.changes.length > 0 && page.nextPosition < page.endPosition;
-      for (const shardCursor of next.get(previous) ?? []) poller.poll(shardCursor, !hasMore, shardCursors.length);
+      for (const shardCursor of advancedCursors.get(previous) ?? [])
+        poller.poll(shardCursor, !hasMore, shardCursors.length);
     }
   }
 }

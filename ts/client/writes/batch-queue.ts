@@ -4,11 +4,11 @@
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   allocateWriteFrame,
-  BATCH_BYTES_EMPTY,
   COMMAND_HEADER_BYTES,
   CommandBuffer,
   type DecodedCommand,
   decodeCommands,
+  EMPTY_BATCH_BYTES,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
@@ -69,7 +69,7 @@ export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): Unbat
 export class QueuedBatch implements WriteLocation {
   readonly #queue: WriteQueue;
   /** The batch's position in the queue. A requeued batch returns to this position. */
-  readonly order: number;
+  readonly queuePosition: number;
   calls: WriteCall[] = [];
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
@@ -79,9 +79,9 @@ export class QueuedBatch implements WriteLocation {
   /** True if the frame contains exactly the commands of `calls`. */
   #isFrameCurrent = false;
 
-  constructor(queue: WriteQueue, order: number, scratch: CommandBuffer | undefined) {
+  constructor(queue: WriteQueue, queuePosition: number, scratch: CommandBuffer | undefined) {
     this.#queue = queue;
-    this.order = order;
+    this.queuePosition = queuePosition;
     this.scratch = scratch;
   }
 
@@ -153,7 +153,7 @@ export class QueuedBatch implements WriteLocation {
 
   /** Returns a new batch with just one call of this sealed batch. */
   extractCall(call: WriteCall): QueuedBatch {
-    const batch = new QueuedBatch(this.#queue, this.order, undefined);
+    const batch = new QueuedBatch(this.#queue, this.queuePosition, undefined);
     batch.#frame = this.#frame;
     batch.calls = [call];
     return batch;
@@ -185,7 +185,7 @@ export class WriteBacklog {
 export class WriteQueue {
   readonly #batches: QueuedBatch[] = [];
   readonly #backlog: WriteBacklog;
-  #nextOrder = 0;
+  #nextQueuePosition = 0;
   #pendingCalls = 0;
   /** Returns the most recent error that prevented sending. */
   readonly lastError: () => EraftError | undefined;
@@ -207,7 +207,7 @@ export class WriteQueue {
 
   /** Starts a new batch, which receives all following calls. */
   startBatch(): QueuedBatch {
-    const batch = new QueuedBatch(this, this.#nextOrder++, this.#backlog.scratchPool.acquire());
+    const batch = new QueuedBatch(this, this.#nextQueuePosition++, this.#backlog.scratchPool.acquire());
     this.#batches.push(batch);
     return batch;
   }
@@ -266,7 +266,7 @@ export class WriteQueue {
    */
   requeue(batch: QueuedBatch): void {
     let index = this.#batches.length;
-    while (index > 0 && (this.#batches[index - 1]?.order ?? 0) > batch.order) index--;
+    while (index > 0 && (this.#batches[index - 1]?.queuePosition ?? 0) > batch.queuePosition) index--;
     this.#batches.splice(index, 0, batch);
     for (const call of batch.calls) if (!call.isSettled) this.#countCall(batch, call);
   }
@@ -279,10 +279,10 @@ export class WriteQueue {
 
 /** Returns the lowest `WriteCall.order` among the calls that may still be applied, or Infinity if there are none. */
 export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
-  let first = Number.POSITIVE_INFINITY;
+  let earliest = Number.POSITIVE_INFINITY;
   for (const { calls } of batches)
-    for (const { mayStillApply, order } of calls) if (mayStillApply && order < first) first = order;
-  return first;
+    for (const { mayStillApply, order } of calls) if (mayStillApply && order < earliest) earliest = order;
+  return earliest;
 }
 
 function encodedBytes(call: WriteCall): number {
@@ -291,5 +291,5 @@ function encodedBytes(call: WriteCall): number {
 
 /** Returns the size of a batch that contains only this call. */
 export function singleCallBatchBytes(call: WriteCall): number {
-  return BATCH_BYTES_EMPTY + encodedBytes(call);
+  return EMPTY_BATCH_BYTES + encodedBytes(call);
 }

@@ -110,7 +110,7 @@ export class CrossShardWrites {
 
   constructor(createPipeline: (shard: Shard) => WritePipeline) {
     // A coordinator stays valid after it splits. A `neighbor` of 0 stops nodes from rejecting requests after a split.
-    const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbour: 0 });
+    const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbor: 0 });
     this.#crossShardPipelines = new PipelinePool(createForCoordinator);
     this.#blockedPipelines = new PipelinePool(createForCoordinator);
   }
@@ -161,9 +161,9 @@ export class CrossShardWrites {
   }
 
   /** Returns true if `isConflicting` holds for the range of a waiting or detached deletion. */
-  #conflictsWithDeletion(conflicts: (range: Range) => boolean): boolean {
-    for (const range of this.#detachedDeletions.values()) if (conflicts(range)) return true;
-    return this.#waitingRanges.some(conflicts);
+  #conflictsWithDeletion(isConflicting: (range: Range) => boolean): boolean {
+    for (const range of this.#detachedDeletions.values()) if (isConflicting(range)) return true;
+    return this.#waitingRanges.some(isConflicting);
   }
 
   /**
@@ -197,7 +197,7 @@ export class CrossShardWrites {
     );
   }
 
-  get all(): WritePipeline[] {
+  get pipelines(): WritePipeline[] {
     return [...this.#crossShardPipelines.all(), ...this.#blockedPipelines.all()];
   }
 
@@ -257,8 +257,8 @@ export class CrossShardWrites {
    * Returns true if a deleteRange call must wait for writes that were called before it. Only the hashes of their keys
    * are known, so the check uses their shards.
    */
-  blocksDeletion(part: Range, order: number): boolean {
-    const conflicts = (range: Range): boolean => overlaps(range, part);
+  blocksDeletion(deletionRange: Range, order: number): boolean {
+    const conflicts = (range: Range): boolean => overlaps(range, deletionRange);
     return (
       this.#tracked.some(({ call, shards }) => call.order < order && call.mayStillApply && shards.some(conflicts)) ||
       [...this.#waitingShards.values()].some(conflicts) ||
@@ -282,11 +282,11 @@ export class CrossShardWrites {
    * Stops tracking writes that a pipeline has returned, and isolates `blockingGroup` unless it is 0 (see
    * `ISOLATION_MS`). Returns the writes without their cross-shard flag.
    */
-  untrack(writes: readonly UnbatchedWrite[], group: number, now: number): UnbatchedWrite[] {
+  untrack(writes: readonly UnbatchedWrite[], blockingGroup: number, now: number): UnbatchedWrite[] {
     const calls = new Set(writes.map(({ call }) => call));
     this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply && !calls.has(call)));
     for (const call of calls) this.#detachedDeletions.delete(call);
-    if (group !== 0) this.#isolatedUntil.set(group, now + ISOLATION_MS);
+    if (blockingGroup !== 0) this.#isolatedUntil.set(blockingGroup, now + ISOLATION_MS);
     return writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) }));
   }
 

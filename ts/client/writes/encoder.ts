@@ -67,16 +67,16 @@ export class WriteEncoder {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
     // The value of a deleteRange is its end key, and that of a Redis command holds its arguments.
-    const valueMax =
+    const valueLimit =
       kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
     // Reject oversized input before copying it. A string's UTF-8 size is never less than its length.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
-    if (value.length > valueMax) throw valueTooLarge(value.length, valueMax);
+    if (value.length > valueLimit) throw valueTooLarge(value.length, valueLimit);
     scratch.add(kind, command.flags, command.parts, key, value, command.number);
     const keyBytes = scratch.lastKeyBytes();
     const valueBytes = scratch.lastValueBytes();
     if (keyBytes > keyBytesMax) throw keyTooLarge(keyBytes, keyBytesMax);
-    if (valueBytes > valueMax) throw valueTooLarge(valueBytes, valueMax);
+    if (valueBytes > valueLimit) throw valueTooLarge(valueBytes, valueLimit);
     if (keyBytes === 0 && kind !== COMMAND.deleteRange && kind !== COMMAND.transact) throw keyEmpty();
   }
 }

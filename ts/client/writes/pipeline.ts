@@ -48,7 +48,7 @@ import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBat
 import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './settle.js';
 
 /** The pipeline's interface to the router. */
-export interface PipelineOwner {
+export interface WritePipelineOwner {
   readonly backlog: WriteBacklog;
   readonly inflight: InflightLimiter;
   /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
@@ -59,7 +59,7 @@ export interface PipelineOwner {
    *
    * @param blockingGroup - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
    */
-  onBlocked(group: number, writes: readonly UnbatchedWrite[]): void;
+  onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void;
   /**
    * Asks the router to stop sending new writes to a pipeline, because a transaction lock blocks one of its batches in
    * doubt, possibly for a long time.
@@ -68,7 +68,7 @@ export interface PipelineOwner {
    */
   detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void;
   /** Returns a deleteRange call that has finished in this shard and must continue in the next. */
-  continueDeletion(deletion: WriteCall): void;
+  continueDeletion(call: WriteCall): void;
 }
 
 export class WritePipeline implements BatchOwner {
@@ -78,7 +78,7 @@ export class WritePipeline implements BatchOwner {
   /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
   isDetached = false;
   readonly #deps: PipelineDeps;
-  readonly #owner: PipelineOwner;
+  readonly #owner: WritePipelineOwner;
   readonly #queue: WriteQueue;
   readonly #encoder: WriteEncoder;
   readonly #backoff: Backoff;
@@ -94,7 +94,7 @@ export class WritePipeline implements BatchOwner {
   #mayOvertake = false;
   #lastError: EraftError | undefined;
 
-  constructor(deps: PipelineDeps, owner: PipelineOwner, shard: Shard) {
+  constructor(deps: PipelineDeps, owner: WritePipelineOwner, shard: Shard) {
     this.shard = shard;
     this.#deps = deps;
     this.#owner = owner;
@@ -158,9 +158,9 @@ export class WritePipeline implements BatchOwner {
         this.#sessions.current.batches.some(({ contents }) => contents.deleteRangeCount > 0)
       )
         return;
-      const taken = this.#queue.dequeue();
-      if (taken === undefined) return;
-      this.#sendNew(this.#sessions.current, taken.batch, taken.frame);
+      const next = this.#queue.dequeue();
+      if (next === undefined) return;
+      this.#sendNew(this.#sessions.current, next.batch, next.frame);
     }
   }
 
@@ -203,8 +203,8 @@ export class WritePipeline implements BatchOwner {
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
     // Only the log can decide the outcome of a batch in doubt. A `neighbor` of 0 stops nodes from rejecting it before
     // it reaches the log if the shard has split.
-    const neighbour = batch.maybeProposed ? 0 : batch.shard.neighbour;
-    channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbour);
+    const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
+    channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
   // Responses. Any of them may be for a batch that has already left its session.
@@ -311,10 +311,10 @@ export class WritePipeline implements BatchOwner {
   }
 
   /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
-  #onBlocked(batch: SessionBatch, group: number): void {
+  #onBlocked(batch: SessionBatch, blockingGroup: number): void {
     this.#retire(batch.session);
     this.#retryLater(undefined);
-    this.#owner.onBlocked(group, batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
+    this.#owner.onBlocked(blockingGroup, batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 
   onBatchLost(batch: SessionBatch): void {
@@ -401,16 +401,16 @@ export class WritePipeline implements BatchOwner {
     // The registration counts as one frame in flight, with no bytes.
     this.#quota.acquire(0);
     const { shard } = this;
-    registerSession(this.#deps, shard, (outcome) => {
+    registerSession(this.#deps, shard, (result) => {
       this.#isRegistering = false;
       this.#quota.release(0);
-      if (outcome === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
-      else if (outcome instanceof WriteSession) {
-        this.#sessions.current = outcome;
+      if (result === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
+      else if (result instanceof WriteSession) {
+        this.#sessions.current = result;
         this.#onProgress();
-      } else if (outcome !== 'lost') {
-        this.#lastError = outcome;
-        this.#retryLater(outcome);
+      } else if (result !== 'lost') {
+        this.#lastError = result;
+        this.#retryLater(result);
       }
     });
   }

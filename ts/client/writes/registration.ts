@@ -43,7 +43,7 @@ export function registerSession(
   // Time out before the earliest call does, so that its error can name the cause. The minimum avoids registering
   // sessions that are abandoned at once.
   const requestTimeoutMs = Math.min(timeoutMs, Math.max(TIMEOUT_MS_MIN, pending.earliestDeadline - turn.now()));
-  channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbour);
+  channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbor);
 }
 
 /** Converts a registration timeout into a `not-applied` error: the writes that wait for the session were never sent. */

@@ -24,7 +24,7 @@ import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, WriteBacklog } from './batch-queue.js';
 import type { WriteCall } from './call.js';
 import { CrossShardWrites, computeFootprint, type Footprint } from './cross-shard.js';
-import { type PipelineOwner, WritePipeline } from './pipeline.js';
+import { WritePipeline, type WritePipelineOwner } from './pipeline.js';
 import type { RangeDeletion } from './range-deletion.js';
 import { WaitingWrites } from './waiting.js';
 
@@ -35,13 +35,13 @@ export interface WriteLimits {
   readonly queueBytesMax: number;
 }
 
-export class WriteRouter implements ChannelListener, PipelineOwner {
+export class WriteRouter implements ChannelListener, WritePipelineOwner {
   readonly backlog = new WriteBacklog();
   readonly inflight: InflightLimiter;
   readonly #deps: PipelineDeps;
   readonly #shardMap: ClientShardMap;
   readonly #limits: WriteLimits;
-  readonly #pipelines: PipelinePool<WritePipeline>;
+  readonly #plainPipelines: PipelinePool<WritePipeline>;
   readonly #crossShard: CrossShardWrites;
   /** Caches `earliestUnfinishedOrder` of the plain pipelines until the next flush, by group. */
   readonly #earliestPlainOrder = new Map<number, number>();
@@ -56,17 +56,17 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   #lastOrder = 0;
   readonly #canSend = (): boolean => this.#deps.channel.isUp && !this.inflight.isFull;
 
-  constructor(deps: PipelineDeps, shards: ClientShardMap, limits: WriteLimits) {
+  constructor(deps: PipelineDeps, shardMap: ClientShardMap, limits: WriteLimits) {
     const { channel } = deps;
     this.#deps = deps;
-    this.#shardMap = shards;
+    this.#shardMap = shardMap;
     this.#limits = limits;
     this.#waiting = new WaitingWrites(channel, this.backlog);
-    this.#pipelines = new PipelinePool((shard) => new WritePipeline(deps, this, shard));
+    this.#plainPipelines = new PipelinePool((shard) => new WritePipeline(deps, this, shard));
     this.#crossShard = new CrossShardWrites((shard) => new WritePipeline(deps, this, shard));
     const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
-    this.inflight = new InflightLimiter(framesMax, () => shards.onlyShard === undefined);
-    shards.onChange(() => this.#onShardMapChanged());
+    this.inflight = new InflightLimiter(framesMax, () => shardMap.onlyShard === undefined);
+    shardMap.onChange(() => this.#onShardMapChanged());
   }
 
   /** Accepts a write. If this throws, the write was not accepted. */
@@ -75,9 +75,9 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#queueFullError();
     call.order = ++this.#lastOrder;
     const { onlyShard } = this.#shardMap;
-    const isPlain = call.decoder.deletion === undefined && !this.#hasBarriers();
-    if (onlyShard !== undefined && isPlain)
-      this.#pipelines.getOrCreate(onlyShard).enqueue(call, commands); // Fast path: no routing is needed.
+    const isUnconstrained = call.decoder.deletion === undefined && !this.#hasBarriers();
+    if (onlyShard !== undefined && isUnconstrained)
+      this.#plainPipelines.getOrCreate(onlyShard).enqueue(call, commands); // Fast path: no routing is needed.
     else if (!this.#route(call, commands, this.#isQueueHalfFull())) {
       this.#waiting.add(call, commands);
       this.#shardMap.refreshIfStale();
@@ -98,7 +98,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   }
 
   #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): boolean {
-    const pipeline = this.#pipelines.getOrCreate(shard);
+    const pipeline = this.#plainPipelines.getOrCreate(shard);
     pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
     if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order)) return false;
     pipeline.enqueue(call, commands);
@@ -111,13 +111,14 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
     deletion.startShard(shard);
     const commands = [deletion.commandFor(shard)];
-    const needsDetached = call.isBlocked && this.#shardMap.onlyShard === undefined;
+    const needsDetachedPipeline = call.isBlocked && this.#shardMap.onlyShard === undefined;
     const mustWait =
       this.#crossShard.blocksDeletion(clampToShard(deletion.remaining, shard), call.order) ||
-      (needsDetached && this.#mustWaitForPlainWrites(shard, call.order));
+      (needsDetachedPipeline && this.#mustWaitForPlainWrites(shard, call.order));
     let isRouted = !mustWait;
     if (mustWait) this.#crossShard.trackWaitingDeletion(deletion.remaining);
-    else if (needsDetached) this.#enqueueDetached(call, commands, { hashes: [], shards: [shard], coordinator: shard });
+    else if (needsDetachedPipeline)
+      this.#enqueueDetached(call, commands, { hashes: [], shards: [shard], coordinator: shard });
     else isRouted = this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
     if (deletion.afterCurrentShard !== EMPTY_RANGE) this.#deletions.set(call, deletion);
     else this.#deletions.delete(call);
@@ -146,7 +147,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
    * such as a deleteRange.
    */
   #enqueueDetached(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
-    const pipeline = this.#pipelines.createExtra(footprint.coordinator);
+    const pipeline = this.#plainPipelines.createExtra(footprint.coordinator);
     pipeline.isDetached = true;
     pipeline.enqueue(call, commands);
     this.#crossShard.trackDetached(pipeline, call, footprint);
@@ -156,7 +157,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
     const earliest =
       this.#earliestPlainOrder.get(shard.group) ??
-      this.#pipelines.find(shard.group)?.earliestUnfinishedOrder ??
+      this.#plainPipelines.find(shard.group)?.earliestUnfinishedOrder ??
       Number.POSITIVE_INFINITY;
     this.#earliestPlainOrder.set(shard.group, earliest);
     return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order));
@@ -193,7 +194,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     this.#shouldReroute ||= this.#crossShard.hasWaiting;
     if (this.#hasBarriers() || this.#shouldReroute) this.#rerouteWaiting();
     this.#crossShard.flush(this.#canSend);
-    this.#pipelines.flush(this.#canSend);
+    this.#plainPipelines.flush(this.#canSend);
   }
 
   /**
@@ -234,11 +235,11 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
   #updatePipelineShard(pipeline: WritePipeline): void {
     const shard = this.#shardMap.shardForKey(pipeline.shard.first);
     if (shard.group === pipeline.group) pipeline.shard = shard;
-    else this.#pipelines.remove(pipeline);
+    else this.#plainPipelines.remove(pipeline);
   }
 
   #onShardMapChanged(): void {
-    for (const pipeline of this.#pipelines.registered())
+    for (const pipeline of this.#plainPipelines.registered())
       if (!this.#shardMap.isCurrent(pipeline.shard)) this.#draining.add(pipeline);
     this.#shouldReroute = true;
     this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
@@ -253,8 +254,8 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     this.#deps.turn.scheduleEnd();
   }
 
-  onBlocked(group: number, writes: readonly UnbatchedWrite[]): void {
-    this.#returnToWaiting(writes, group);
+  onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void {
+    this.#returnToWaiting(writes, blockingGroup);
     this.#shouldReroute = true;
     this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the returned writes.
     this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
@@ -268,7 +269,7 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     }
     pipeline.isDetached = true;
     if (!this.#crossShard.removePipeline(pipeline)) {
-      this.#pipelines.remove(pipeline);
+      this.#plainPipelines.remove(pipeline);
       this.#earliestPlainOrder.clear();
       for (const { call, commands } of unfinished)
         this.#crossShard.trackDetached(pipeline, call, computeFootprint(this.#shardMap, commands));
@@ -280,15 +281,15 @@ export class WriteRouter implements ChannelListener, PipelineOwner {
     this.#waiting.addReturned(this.#crossShard.untrack(writes, blockingGroup, this.#deps.turn.now()));
   }
 
-  continueDeletion(deletion: WriteCall): void {
-    deletion.isBlocked = false;
-    this.#returnToWaiting([{ call: deletion, commands: [] }]);
+  continueDeletion(call: WriteCall): void {
+    call.isBlocked = false;
+    this.#returnToWaiting([{ call, commands: [] }]);
     this.#shouldReroute = true;
     this.#deps.turn.scheduleEnd();
   }
 
   get #allPipelines(): WritePipeline[] {
-    return [...this.#pipelines.all(), ...this.#crossShard.all];
+    return [...this.#plainPipelines.all(), ...this.#crossShard.pipelines];
   }
 
   onUp(): void {

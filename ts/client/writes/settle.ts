@@ -20,7 +20,7 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
     if (call === undefined) break;
     const revision = result.firstRevision + i;
     if (!result.hasResults) {
-      settleBlind(call, revision, pending);
+      settleWithoutResult(call, revision, pending);
       continue;
     }
     result.next();
@@ -31,7 +31,7 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
 }
 
 /** Settles a call whose response has no results. This is expected only for writes that return just their revision. */
-function settleBlind(call: WriteCall, revision: number, pending: PendingCalls): void {
+function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
   if (call.decoder.isBlind) {
     if (pending.settle(call)) call.resolve({ revision });
   } else {

@@ -38,8 +38,8 @@ export interface SerializedError {
 
 export interface IpcChannelEvents {
   /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */
-  onFrame(onFrame: Uint8Array): void;
-  onControlMessage(onControlMessage: IpcMessage): void;
+  onFrame(frame: Uint8Array): void;
+  onControlMessage(message: IpcMessage): void;
   /** Always the last event. */
   onClose(): void;
 }

@@ -83,7 +83,7 @@ export class MembershipHandler {
         finish,
         () => !this.#removesNode(request) || !hostsShards(request.id),
       );
-      multiRaft.metaGroup.schedule();
+      multiRaft.metaReplica.schedule();
     };
     if (this.#removesNode(request)) {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
@@ -91,7 +91,7 @@ export class MembershipHandler {
         if (EraftError.is(outcome)) finish(outcome);
         else this.#context.clock.endOfTurn(() => this.#drainNode(request.id, isWanted, pending, proposeChange));
       });
-      multiRaft.metaGroup.schedule();
+      multiRaft.metaReplica.schedule();
     } else proposeChange();
     return true;
   }
@@ -122,11 +122,11 @@ export class MembershipHandler {
 
   #drainTimeoutReason(node: number): string {
     const { shards } = this.#context.multiRaft.shardMap;
-    const leaderlessShards = shards
+    const leaderlessShardIds = shards
       .filter(({ nodes, leader }) => leader === 0 && nodes.includes(node))
       .map(({ group }) => group);
-    if (leaderlessShards.length === 0) return `${TIMEOUT_PREFIX}: shards are still moving off node ${node}. Retry`;
-    const reason = `shard ${leaderlessShards.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
+    if (leaderlessShardIds.length === 0) return `${TIMEOUT_PREFIX}: shards are still moving off node ${node}. Retry`;
+    const reason = `shard ${leaderlessShardIds.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
     return `${TIMEOUT_PREFIX}: ${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
   }
 
@@ -148,12 +148,12 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
       );
-    if (!multiRaft.metaGroup.transferLeadership(id))
+    if (!multiRaft.metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    multiRaft.metaGroup.schedule();
+    multiRaft.metaReplica.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
@@ -184,7 +184,7 @@ export class MembershipHandler {
       address: multiRaft.clientAddressOf(id),
       peerAddress: multiRaft.membership.addressOf(id),
       connected: isLocalNode || network.connected(id),
-      leader: id === multiRaft.metaGroup.raft.leader,
+      leader: id === multiRaft.metaReplica.raft.leader,
     };
   }
 }

@@ -41,11 +41,11 @@ export class PlacementHandler {
     this.#controller = new PlacementController({
       shardMap: multiRaft.shardMap,
       systemKeys: new SystemKeyClient(submit),
-      metaGroup: multiRaft.metaGroup.id,
-      conf: () => multiRaft.membership.conf,
+      metaGroupId: multiRaft.metaReplica.groupId,
+      metaGroupConf: () => multiRaft.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      isSharded: () => stateMachine.keyRange(multiRaft.metaGroup.id)?.system === true,
-      isLeader: () => multiRaft.metaGroup.isEstablishedLeader,
+      isSharded: () => stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true,
+      isLeader: () => multiRaft.metaReplica.isEstablishedLeader,
       nodes: () => this.#planNodes(),
       sendCommand: (command) => multiRaft.sendPlacementCommand(command),
       scheduleTick: () => multiRaft.requestTurn(),
@@ -92,7 +92,7 @@ export class PlacementHandler {
     if (multiRaft.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
     const localHealth = multiRaft.progress.diskFull ? 'full' : 'healthy';
-    const health = id === multiRaft.membership.id ? localHealth : multiRaft.metaGroup.raft.healthOf(id);
+    const health = id === multiRaft.membership.id ? localHealth : multiRaft.metaReplica.raft.healthOf(id);
     return health === 'healthy' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 

@@ -40,8 +40,8 @@ export class SystemKeyClient implements SystemKeys {
     }
   }
 
-  async write(commands: readonly SystemCommand[], absent = ''): Promise<boolean> {
-    const { status } = await this.#write(commands, absent);
+  async write(commands: readonly SystemCommand[], ifAbsentKey = ''): Promise<boolean> {
+    const { status } = await this.#write(commands, ifAbsentKey);
     return status !== COMMAND_STATUS.conditionFailed;
   }
 
@@ -50,9 +50,9 @@ export class SystemKeyClient implements SystemKeys {
     return number;
   }
 
-  async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
+  async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<{ status: number; number: number }> {
     const results = new ResultReader(
-      await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply),
+      await requestBody(this.#submit, encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply),
     );
     if (results.status !== BATCH_STATUS.applied)
       throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');

@@ -248,9 +248,9 @@ export class Caller {
   authorize<R>(permissionsOf: (request: R) => readonly Permission[], request: R, bytes = 0): EraftError | undefined {
     if (this.#isClosed)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
-    const { permits: isPermitted, quota } = this.#identity;
+    const { permits, quota } = this.#identity;
     const mayBeOutdated = this.#identity.mayBeOutdated?.() === true;
-    if (isPermitted === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
+    if (permits === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
     const quotaError = quota?.checkRates();
     if (quotaError !== undefined) return quotaError;
     let permissions: readonly Permission[] = [];

@@ -70,11 +70,11 @@ export class Accounts {
     if (protocol === 'ipc') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
-    const found =
+    const identity =
       secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
-    if (found === undefined && this.#byName === undefined)
+    if (identity === undefined && this.#byName === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
-    return EraftError.is(found) || user === '' || user === found?.name ? found : undefined;
+    return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };
 
   setUsers(users: readonly StoredUser[]): void {

@@ -10,7 +10,7 @@ import type { AccessControl, Caller } from './access-control.js';
 import { FrameAuditor } from './frame-auditor.js';
 import { framePermissions } from './frame-permissions.js';
 
-interface Service {
+interface JoinDeps {
   readonly access: AccessControl;
   handle(frame: Uint8Array, requester: Requester): void;
 }
@@ -20,21 +20,21 @@ interface Service {
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function handleJoinRequest(service: Service, frame: Uint8Array, connection: JoinRequest): void {
-  const { kind, group, request } = readFrameHeader(frame);
+export function handleJoinRequest(deps: JoinDeps, frame: Uint8Array, connection: JoinRequest): void {
+  const { kind, group, request: requestId } = readFrameHeader(frame);
   const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
   if (membersRequest?.type !== 'join') throw malformed('a request other than join on the peer port');
   const caller = connection.node
-    ? authenticateByCertificate(service, connection.node, membersRequest.id)
-    : authenticateByToken(service, frame);
-  if (EraftError.is(caller)) connection.respond(encodeError(caller, group, request));
-  else dispatchAudited(service, frame, connection, caller);
+    ? authenticateByCertificate(deps, connection.node, membersRequest.id)
+    : authenticateByToken(deps, frame);
+  if (EraftError.is(caller)) connection.respond(encodeError(caller, group, requestId));
+  else dispatchAudited(deps, frame, connection, caller);
 }
 
-function dispatchAudited(service: Service, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);
-  service.handle(frame, {
+  deps.handle(frame, {
     get alive() {
       if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so a disconnect is detected here
       return connection.isOpen;
@@ -50,7 +50,7 @@ function dispatchAudited(service: Service, frame: Uint8Array, connection: JoinRe
 
 /** A node certificate allows its holder to join only under the node id that the certificate names. */
 function authenticateByCertificate(
-  { access }: Service,
+  { access }: JoinDeps,
   node: number,
   requestedId: number | undefined,
 ): Caller | EraftError {
@@ -61,7 +61,7 @@ function authenticateByCertificate(
   );
 }
 
-function authenticateByToken({ access }: Service, frame: Uint8Array): Caller | EraftError {
+function authenticateByToken({ access }: JoinDeps, frame: Uint8Array): Caller | EraftError {
   const secret = decodeJoinToken(frameBody(frame));
   const caller = access.authenticate({
     protocol: 'peer',

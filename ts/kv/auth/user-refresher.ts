@@ -52,7 +52,7 @@ export class UserRefresher {
   }
 
   async #pollLocal(): Promise<void> {
-    const { applier, raft } = this.#context.multiRaft.metaGroup;
+    const { applier, raft } = this.#context.multiRaft.metaReplica;
     const { applied } = applier;
     // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
     if (applied === this.#polledAppliedIndex || (this.#revision < 0 && applied < raft.commit)) return;

@@ -61,7 +61,7 @@ export class UserStore {
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
-        stateMachine.scan(multiRaft.metaGroup.id, tag, body, 0, body.length);
+        stateMachine.scan(multiRaft.metaReplica.groupId, tag, body, 0, body.length);
         multiRaft.requestTurn();
       } catch (error) {
         multiRaft.tags.release(tag);

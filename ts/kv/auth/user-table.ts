@@ -51,9 +51,9 @@ export function toUser({ name, rights, tokens }: StoredUser): User {
 }
 
 /** Returns undefined if `json` is not a valid user table. */
-export function decodeUserTable(row: Uint8Array): UserTable | undefined {
+export function decodeUserTable(json: Uint8Array): UserTable | undefined {
   try {
-    const { users, changes }: UserTable = JSON.parse(Buffer.from(row).toString());
+    const { users, changes }: UserTable = JSON.parse(Buffer.from(json).toString());
     const normalizeToken = ({ hash, createdAt, expiresAt }: StoredToken): StoredToken => ({
       hash: String(hash),
       createdAt: Number(createdAt),
@@ -127,11 +127,11 @@ function tokensAfterIssue(
   now: number,
 ): StoredToken[] {
   const { hash, ttlMs, retireMs } = request;
-  const withRetirement = (token: StoredToken): StoredToken =>
+  const withShortenedExpiry = (token: StoredToken): StoredToken =>
     retireMs === undefined
       ? token
       : { ...token, expiresAt: Math.min(now + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
-  const kept = user.tokens.map(withRetirement).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
+  const kept = user.tokens.map(withShortenedExpiry).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
   if (kept.length >= TOKENS_MAX)
     throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
   return [...kept, { hash, createdAt: now, expiresAt: ttlMs === undefined ? null : now + ttlMs }];

@@ -17,7 +17,7 @@ const IDLE_TIMEOUT_MS = 60_000;
 const EVICTION_IDLE_MS = 2_000;
 
 /** A chunk is sent once it has at least this many bytes. */
-const PART_BYTES = 512 * 1024;
+const CHUNK_BYTES = 512 * 1024;
 
 /** The state of one backup, from its first request to its last. */
 class BackupSession {
@@ -31,12 +31,12 @@ class BackupSession {
   /** True once all data has been read. The session is kept in case the last response was lost. */
   isFinished = false;
   readonly #source: ByteStream;
-  #nextPart = 0;
-  #lastPart: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
+  #nextChunkIndex = 0;
+  #lastChunk: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
 
-  constructor(bytes: ByteStream, isSingleShard: boolean) {
+  constructor(source: ByteStream, isSingleShard: boolean) {
     this.isSingleShard = isSingleShard;
-    this.#source = bytes;
+    this.#source = source;
   }
 
   /**
@@ -44,12 +44,12 @@ class BackupSession {
    *
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other chunk index.
    */
-  getPart(partNumber: number): Promise<Uint8Array> {
-    if (partNumber === this.#nextPart) {
-      this.#nextPart++;
-      this.#lastPart = this.#readPart();
-    } else if (partNumber !== this.#nextPart - 1) return Promise.reject(backupLostError());
-    return this.#lastPart;
+  getChunk(chunkIndex: number): Promise<Uint8Array> {
+    if (chunkIndex === this.#nextChunkIndex) {
+      this.#nextChunkIndex++;
+      this.#lastChunk = this.#readChunk();
+    } else if (chunkIndex !== this.#nextChunkIndex - 1) return Promise.reject(backupLostError());
+    return this.#lastChunk;
   }
 
   onRequest(pending: PendingRequest, now: number): void {
@@ -68,16 +68,16 @@ class BackupSession {
     this.#source.return().catch(() => undefined); // ignore a failure of the read that is still in progress
   }
 
-  async #readPart(): Promise<Uint8Array> {
-    const chunks: Uint8Array[] = [];
-    for (let bytes = 0; bytes < PART_BYTES; ) {
+  async #readChunk(): Promise<Uint8Array> {
+    const pieces: Uint8Array[] = [];
+    for (let byteCount = 0; byteCount < CHUNK_BYTES; ) {
       const { value } = await this.#source.next();
       if (value === undefined) break;
-      chunks.push(value);
-      bytes += value.length;
+      pieces.push(value);
+      byteCount += value.length;
     }
-    this.isFinished = chunks.length === 0;
-    return Buffer.concat(chunks);
+    this.isFinished = pieces.length === 0;
+    return Buffer.concat(pieces);
   }
 }
 
@@ -90,13 +90,13 @@ export class BackupHandler {
   readonly #source: BackupSource;
   readonly #sessions = new Map<number, BackupSession>();
 
-  constructor(context: KvContext, bytes: BackupSource) {
+  constructor(context: KvContext, source: BackupSource) {
     this.#context = context;
-    this.#source = bytes;
+    this.#source = source;
   }
 
   /** Handles a backup request that is addressed to this node, or to no particular node. */
-  handle({ backup: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
+  handle({ backupId: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
     const { clock, multiRaft } = this.#context;
     const respond = (data: Uint8Array): void =>
       pending.reply(encodeBackupReply({ node: multiRaft.membership.id, data }, pending.group, pending.requestId));
@@ -105,9 +105,9 @@ export class BackupHandler {
       respond(new Uint8Array(0));
       return;
     }
-    const backup = this.#sessions.get(id) ?? this.#openSession(id, chunkIndex, crossShardSnapshotId, pending.group);
-    backup.onRequest(pending, clock.now());
-    backup.getPart(chunkIndex).then(respond, (error: EraftError) => {
+    const session = this.#sessions.get(id) ?? this.#openSession(id, chunkIndex, crossShardSnapshotId, pending.group);
+    session.onRequest(pending, clock.now());
+    session.getChunk(chunkIndex).then(respond, (error: EraftError) => {
       this.#closeSession(id);
       this.#context.reject(pending, error);
     });
@@ -123,8 +123,8 @@ export class BackupHandler {
    * @param snapshotId - For a single shard, the cross-shard snapshot from which `group` is read. Zero for a whole
    *   backup.
    */
-  #openSession(id: number, part: number, snapshotId: number, group: number): BackupSession {
-    if (part !== 0) throw backupLostError();
+  #openSession(id: number, chunkIndex: number, snapshotId: number, group: number): BackupSession {
+    if (chunkIndex !== 0) throw backupLostError();
     if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) this.#evictIdle();
     if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) {
       throw new EraftError(
@@ -132,16 +132,16 @@ export class BackupHandler {
         `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`,
       );
     }
-    const isWanted = (): boolean => this.#sessions.get(id) === backup;
-    const metaGroup = this.#context.multiRaft.metaGroup.id;
+    const isWanted = (): boolean => this.#sessions.get(id) === session;
+    const metaGroup = this.#context.multiRaft.metaReplica.groupId;
     const onShard = (shard: number): void =>
-      backup.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
-    const backup: BackupSession = new BackupSession(
+      session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
+    const session: BackupSession = new BackupSession(
       snapshotId === 0 ? this.#source.streamAll(isWanted, onShard) : this.#source.streamLocalShard(snapshotId, group),
       snapshotId !== 0,
     );
-    this.#sessions.set(id, backup);
-    return backup;
+    this.#sessions.set(id, session);
+    return session;
   }
 
   /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
@@ -160,8 +160,9 @@ export class BackupHandler {
    * have separate limits to avoid a deadlock.
    */
   #activeCount(isSingleShard: boolean): number {
-    return [...this.#sessions.values()].filter((backup) => !backup.isFinished && backup.isSingleShard === isSingleShard)
-      .length;
+    return [...this.#sessions.values()].filter(
+      (session) => !session.isFinished && session.isSingleShard === isSingleShard,
+    ).length;
   }
 
   #closeSession(id: number): void {

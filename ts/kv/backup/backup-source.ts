@@ -91,7 +91,7 @@ export class BackupSource {
    */
   async *#streamMetaGroup(): ByteStream {
     const { multiRaft, stateMachine } = this.#context;
-    const group = multiRaft.metaGroup.id;
+    const group = multiRaft.metaReplica.groupId;
     const isSplit =
       stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
@@ -133,21 +133,26 @@ export class BackupSource {
     const { multiRaft, stateMachine } = this.#context;
     const userStore = new UserStore(this.#context);
     const revision =
-      multiRaft.metaGroup.raft.leader === 0 ? await userStore.localRevision() : (await userStore.readLatest()).revision;
+      multiRaft.metaReplica.raft.leader === 0
+        ? await userStore.localRevision()
+        : (await userStore.readLatest()).revision;
     if (revision === 0) return false;
-    if (stateMachine.keyRange(multiRaft.metaGroup.id)?.system === true && (await userStore.localRevision()) >= revision)
+    if (
+      stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true &&
+      (await userStore.localRevision()) >= revision
+    )
       return true;
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
   async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
-    const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
+    const backupId = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
     try {
       for (let chunkIndex = 0; ; chunkIndex++) {
-        const reply = await this.#fetchPart(
-          encodeBackupRequest({ backup, node, chunkIndex, crossShardSnapshotId: snapshotId }, group),
+        const reply = await this.#fetchChunk(
+          encodeBackupRequest({ backupId, node, chunkIndex, crossShardSnapshotId: snapshotId }, group),
           chunkIndex,
         );
         isComplete = reply.data.length === 0;
@@ -155,13 +160,13 @@ export class BackupSource {
         yield reply.data;
       }
     } finally {
-      const closeRequest = encodeBackupRequest({ backup, node, chunkIndex: END_OF_BACKUP }, group);
+      const closeRequest = encodeBackupRequest({ backupId, node, chunkIndex: END_OF_BACKUP }, group);
       if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
     }
   }
 
   /** Fetches one chunk. Retries the same node for a while, because no other node has the read snapshot. */
-  async #fetchPart(frame: Uint8Array, part: number): Promise<BackupReply> {
+  async #fetchChunk(frame: Uint8Array, chunkIndex: number): Promise<BackupReply> {
     const { clock } = this.#context;
     const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;
     for (;;) {
@@ -172,7 +177,8 @@ export class BackupSource {
         });
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
-        if (error.code === 'ERAFT_SNAPSHOT_LOST' || (part === 0 && error.code === 'ERAFT_OVERLOADED')) throw error;
+        if (error.code === 'ERAFT_SNAPSHOT_LOST' || (chunkIndex === 0 && error.code === 'ERAFT_OVERLOADED'))
+          throw error;
         if (clock.now() > deadline) {
           throw new EraftError(
             'ERAFT_SNAPSHOT_LOST',

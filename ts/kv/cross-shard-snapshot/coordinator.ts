@@ -208,8 +208,8 @@ export class SnapshotCoordinator {
   }
 
   /** Sends a step without waiting for responses. A node that misses it drops the snapshot after a timeout. */
-  #broadcast(nodeByGroup: Iterable<number>, step: SnapshotStep): void {
-    for (const node of new Set(nodeByGroup)) this.#runStep(node, step).catch(() => undefined);
+  #broadcast(nodes: Iterable<number>, step: SnapshotStep): void {
+    for (const node of new Set(nodes)) this.#runStep(node, step).catch(() => undefined);
   }
 
   #sleep(ms: number): Promise<void> {

@@ -121,9 +121,9 @@ export class CrossShardSnapshotHandler {
     const { readSnapshotsMax } = this.#deps;
     const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
-    const clientCount = sameKind.filter(({ requester }) => requester === ref.requester).length;
-    if (clientCount >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
-      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${clientCount}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
+    const heldByClient = sameKind.filter(({ requester }) => requester === ref.requester).length;
+    if (heldByClient >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
+      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${heldByClient}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
       throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
     this.#clientRefs.add(ref);
@@ -141,9 +141,9 @@ export class CrossShardSnapshotHandler {
     const { multiRaft, clock } = this.#context;
     const { forwarder, shards, readSnapshotIdleMs } = this.#deps;
     const body = frameBody(frame);
-    const head = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
-    if (head === null ? pending.kind !== FRAME.scan : !head.isFromCrossShardSnapshot) return false;
-    const id = head?.minRevision ?? decodeScanRequest(body).snapshot;
+    const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
+    if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
+    const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
     const node =
       this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
     if (node === 0) return false;
@@ -158,8 +158,8 @@ export class CrossShardSnapshotHandler {
     }
     // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
     // every node has. A minimum revision of -1 means that the read does not wait for any revision.
-    if (head === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
-    else shards.metaShard.reads.addRead(body, { ...head, minRevision: -1 }, pending);
+    if (readSummary === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
+    else shards.metaShard.reads.addRead(body, { ...readSummary, minRevision: -1 }, pending);
     return true;
   }
 

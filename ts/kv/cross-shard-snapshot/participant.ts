@@ -21,7 +21,7 @@ const SNAPSHOTS_MAX = 4_096;
 /** A node counts as an active coordinator for this long after it last started a snapshot. */
 const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
 
-const EMPTY_READ_FRAME = new ReadKeyBuffer().frame(CONSISTENCY.linearizable, 0, 0);
+const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, 0, 0);
 
 /** A shard, and the term in which this node leads it. */
 interface Leadership {
@@ -109,13 +109,13 @@ export class SnapshotParticipant {
    * @returns The number of active coordinators that this node has seen.
    * @throws EraftError (rejects) if the snapshot is invalid.
    */
-  async runStep(runStep: SnapshotStep, coordinator: number): Promise<number> {
-    const { id } = runStep;
-    if (runStep.type === 'drain') this.#coordinatorSeenAt.set(coordinator, this.#context.clock.now());
-    if (runStep.type === 'drain') await this.#drain(id, runStep.shards);
-    else if (runStep.type === 'pin') await this.#pin(id);
-    else if (runStep.type === 'validate') await this.#validate(id);
-    else if (runStep.type === 'drop') this.#drop(id);
+  async runStep(step: SnapshotStep, coordinator: number): Promise<number> {
+    const { id } = step;
+    if (step.type === 'drain') this.#coordinatorSeenAt.set(coordinator, this.#context.clock.now());
+    if (step.type === 'drain') await this.#drain(id, step.shards);
+    else if (step.type === 'pin') await this.#pin(id);
+    else if (step.type === 'validate') await this.#validate(id);
+    else if (step.type === 'drop') this.#drop(id);
     else if (this.has(id)) this.#renewPin(id);
     return this.#coordinatorSeenAt.size;
   }
@@ -159,10 +159,10 @@ export class SnapshotParticipant {
       releaseCallbacks.push(replica.pauseProposing());
       await this.#waitUntil(target, deadline, () => replica.applier.applied >= replica.raft.lastIndex);
       this.#requireBarrier(id);
-      if (this.#rangeOf(replica.id).end !== target.endKey) throw snapshotError(replica.id, 'has split');
+      if (this.#rangeOf(replica.groupId).end !== target.endKey) throw snapshotError(replica.groupId, 'has split');
       this.#renewPin(id);
       target.pinnedIndex = replica.applier.applied;
-      this.#context.stateMachine.pinCrossShardSnapshot(id, replica.id);
+      this.#context.stateMachine.pinCrossShardSnapshot(id, replica.groupId);
     };
     await Promise.all(targets.map(pin));
   }
@@ -173,7 +173,10 @@ export class SnapshotParticipant {
     const changed = targets.find(({ shard, pinnedIndex }) => shard.replica.raft.lastIndex !== pinnedIndex);
     this.#releaseBarrier(id);
     if (changed !== undefined)
-      throw snapshotError(changed.shard.replica.id, 'was written to while the cross-shard snapshot was being taken');
+      throw snapshotError(
+        changed.shard.replica.groupId,
+        'was written to while the cross-shard snapshot was being taken',
+      );
     await Promise.all(targets.map((target) => this.#confirmLeadership(target)));
   }
 
@@ -204,9 +207,10 @@ export class SnapshotParticipant {
     let applyRequested = false;
     for (const wait of this.#waits) {
       const { replica } = wait.leadership.shard;
-      if (!isStillLeader(wait.leadership)) wait.reject(leaderChangedError(replica.id));
+      if (!isStillLeader(wait.leadership)) wait.reject(leaderChangedError(replica.groupId));
       else if (wait.isSatisfied()) wait.resolve();
-      else if (now > wait.deadline) wait.reject(snapshotError(replica.id, 'did not finish its pending writes in time'));
+      else if (now > wait.deadline)
+        wait.reject(snapshotError(replica.groupId, 'did not finish its pending writes in time'));
       else {
         if (replica.applier.isIdle) continue;
         replica.applyNow();
@@ -241,15 +245,15 @@ export class SnapshotParticipant {
 
   /** Confirms with a ReadIndex round that this node is still the shard's leader, in the same term. */
   async #confirmLeadership(leadership: Leadership): Promise<void> {
-    const { id } = leadership.shard.replica;
+    const { groupId } = leadership.shard.replica;
     const frame = new Uint8Array(EMPTY_READ_FRAME);
-    writeFrameHeader(frame, 0, FRAME.read, id, 0, BARRIER_TIMEOUT_MS);
+    writeFrameHeader(frame, 0, FRAME.read, groupId, 0, BARRIER_TIMEOUT_MS);
     await awaitResponse(
       (requester) => this.#context.submit(frame, requester),
       FRAME.readReply,
       () => undefined,
     );
-    if (!isStillLeader(leadership)) throw leaderChangedError(id);
+    if (!isStillLeader(leadership)) throw leaderChangedError(groupId);
   }
 
   /**
@@ -268,9 +272,9 @@ export class SnapshotParticipant {
   }
 
   #rangeOf(group: number): { readonly first: string; readonly end: string } {
-    const descriptor = this.#context.stateMachine.keyRange(group);
-    if (descriptor === null || descriptor.system) throw snapshotError(group, 'has split');
-    return { first: toHex(descriptor.start), end: toHex(descriptor.end) };
+    const range = this.#context.stateMachine.keyRange(group);
+    if (range === null || range.system) throw snapshotError(group, 'has split');
+    return { first: toHex(range.start), end: toHex(range.end) };
   }
 
   #requireBarrier(id: number): WriteBarrier {

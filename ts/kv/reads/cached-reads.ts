@@ -60,10 +60,10 @@ export class CachedReads {
     const shard = key === null ? undefined : this.#shardOf(key);
     if (key === null || shard === undefined || (isLinearizable && !canSkipReadIndex(shard))) return null;
     const { stateMachine } = this.#context;
-    let length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
+    let length = stateMachine.getCached(shard.replica.groupId, key, this.#valueBuffer);
     if (length <= CACHED_READ.bufferTooSmall) {
       this.#valueBuffer = new Uint8Array(CACHED_READ.bufferTooSmall - length);
-      length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
+      length = stateMachine.getCached(shard.replica.groupId, key, this.#valueBuffer);
     }
     if (length === CACHED_READ.absent) return undefined;
     return length < 0 ? null : this.#valueBuffer.slice(0, length);
@@ -80,11 +80,11 @@ export class CachedReads {
 
   /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
   #shardOf(key: Uint8Array): Shard | undefined {
-    const { shardMap, metaGroup: group } = this.#context.multiRaft;
+    const { shardMap, metaReplica } = this.#context.multiRaft;
     const { shards } = shardMap;
     const descriptor =
       shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
-    return this.#shards.get(descriptor?.group ?? group.id);
+    return this.#shards.get(descriptor?.group ?? metaReplica.groupId);
   }
 }
 

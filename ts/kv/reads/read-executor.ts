@@ -22,7 +22,7 @@ const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
  */
 const TURN_BYTES = 4 * 1024 * 1024;
 /** The per-turn budget for unparked reads, which are usually large. They are served after the other reads. */
-const LARGE_TURN_BYTES = 1024 * 1024;
+const UNPARKED_TURN_BYTES = 1024 * 1024;
 /** The maximum number of reads in one call to the storage engine. */
 const CALL_READS_MAX = 256;
 /** The maximum number of reads and scans in flight on the read threads. Each may produce a full-size frame. */
@@ -77,7 +77,7 @@ export class ReadExecutor {
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
   #turnBytesLeft = TURN_BYTES;
-  #largeTurnBytesLeft = LARGE_TURN_BYTES;
+  #unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
 
   /** @param parkedBudget - The budget for reads that wait for send capacity. */
@@ -93,7 +93,7 @@ export class ReadExecutor {
 
   startTurn(): void {
     this.#turnBytesLeft = TURN_BYTES;
-    this.#largeTurnBytesLeft = LARGE_TURN_BYTES;
+    this.#unparkedTurnBytesLeft = UNPARKED_TURN_BYTES;
   }
 
   /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
@@ -104,11 +104,11 @@ export class ReadExecutor {
   serve(): void {
     if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, false);
     if (!this.#parked.isEmpty && this.#unparkedRounds.length === 0) this.#unpark();
-    const isUnparked = this.#unparkedRounds.length > 0;
-    if (isUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
+    const hasUnparked = this.#unparkedRounds.length > 0;
+    if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
     if (this.#scansBySink.size > 0) this.#serveScans();
     // At `ASYNC_READS_MAX` no turn is requested here, because the next read that completes requests one.
-    if ((isUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
+    if ((hasUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
       this.#context.multiRaft.requestTurn();
   }
 
@@ -208,7 +208,7 @@ export class ReadExecutor {
   /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
   #serveRound(round: ReadRound, isUnparked: boolean): boolean {
     while (round.nextRead < round.reads.length) {
-      const bytesLeft = isUnparked ? this.#largeTurnBytesLeft : this.#turnBytesLeft;
+      const bytesLeft = isUnparked ? this.#unparkedTurnBytesLeft : this.#turnBytesLeft;
       if (bytesLeft <= 0 || this.#asyncReads.length >= ASYNC_READS_MAX) return false;
       const end = this.#nextRunEnd(round, isUnparked);
       if (end > round.nextOffset) this.#readRun(round, end);
@@ -281,7 +281,7 @@ export class ReadExecutor {
    */
   #readRun(round: ReadRound, end: number): void {
     const { stateMachine, multiRaft } = this.#context;
-    const { id: group } = round.replica;
+    const { groupId: group } = round.replica;
     const { bytes } = round.slab;
     const buffer = this.#isRunSmallOnly
       ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES)
@@ -296,7 +296,7 @@ export class ReadExecutor {
       written = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
     }
     this.#turnBytesLeft -= written;
-    this.#largeTurnBytesLeft -= written;
+    this.#unparkedTurnBytesLeft -= written;
     const output = this.#output;
     let offset = OUTPUT_START_OFFSET;
     while (offset < OUTPUT_START_OFFSET + written) {
@@ -336,8 +336,8 @@ export class ReadExecutor {
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
       this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
     });
-    if (pending.isWatch) stateMachine.readChanges(round.replica.id, tag, body);
-    else stateMachine.scan(round.replica.id, tag, body, 0, body.length);
+    if (pending.isWatch) stateMachine.readChanges(round.replica.groupId, tag, body);
+    else stateMachine.scan(round.replica.groupId, tag, body, 0, body.length);
   }
 
   #park(parked: ParkedRead): void {

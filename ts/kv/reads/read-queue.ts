@@ -141,7 +141,7 @@ export class ReadQueue {
     this.#awaitingReadIndex.add(readId, round);
   }
 
-  onRead(readId: number, index: number): void {
+  onReadIndex(readId: number, index: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
     if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been held back by `ROUNDS_MAX`
@@ -149,7 +149,7 @@ export class ReadQueue {
     this.#confirmed.push(round);
   }
 
-  onReadLost(readId: number): void {
+  onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
     if (round !== undefined) this.#shared.executor.rejectNotLeader(round);
     if (this.#openRound !== null) this.#replica.schedule();

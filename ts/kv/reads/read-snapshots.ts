@@ -45,10 +45,10 @@ export class ReadSnapshotTracker {
   trackScan(pending: PendingRequest, snapshotId: number): void {
     // A forwarding node has already applied this limit to its own clients.
     if (snapshotId === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
-      const clientCount = this.#countHeldBy(pending.requester);
+      const heldByClient = this.#countHeldBy(pending.requester);
       const totalCount = this.#open.size + this.#opening.size;
-      if (clientCount >= this.#max - totalCount) {
-        const reason = `too many read snapshots: ${totalCount} are open, this client holds ${clientCount}, and the limit is ${this.#max} (readSnapshotsMax)`;
+      if (heldByClient >= this.#max - totalCount) {
+        const reason = `too many read snapshots: ${totalCount} are open, this client holds ${heldByClient}, and the limit is ${this.#max} (readSnapshotsMax)`;
         throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
       }
       this.#opening.add(pending);

@@ -36,7 +36,7 @@ export class RevisionWaits {
   #unprobed: RevisionWait[] = [];
   #isProbing = false;
   #lowestAwaited = Number.POSITIVE_INFINITY;
-  #lastDescriptor: GroupRange | null = null; // as of the last `#checkWaits`
+  #lastRange: GroupRange | null = null; // as of the last `#checkWaits`
 
   constructor(context: KvContext, replica: Replica<PendingRequest>, budget: RequestBudget) {
     this.#context = context;
@@ -58,15 +58,15 @@ export class RevisionWaits {
    * read.
    */
   get appliedRevision(): number {
-    const { id, applier } = this.#replica;
-    return applier.applied === 0 ? -1 : this.#context.stateMachine.revision(id);
+    const { groupId, applier } = this.#replica;
+    return applier.applied === 0 ? -1 : this.#context.stateMachine.revision(groupId);
   }
 
   add(wait: RevisionWait): void {
     const { pending, minRevision, coversKeys, resume } = wait;
     const { stateMachine, multiRaft } = this.#context;
-    const descriptor = stateMachine.keyRange(this.#replica.id);
-    if (descriptor !== null && !coversKeys(descriptor)) {
+    const range = stateMachine.keyRange(this.#replica.groupId);
+    if (range !== null && !coversKeys(range)) {
       resume(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
     }
@@ -75,12 +75,12 @@ export class RevisionWaits {
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
-    const missing = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
-    pending.timeoutReason = `node ${multiRaft.membership.id} has ${missing} yet`;
+    const missingDescription = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
+    pending.timeoutReason = `node ${multiRaft.membership.id} has ${missingDescription} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
     // Only an unsplit store serves keys from the meta group (group 1), so the revision cannot be from another shard.
-    if (this.#replica === multiRaft.metaGroup) return;
+    if (this.#replica === multiRaft.metaReplica) return;
     this.#unprobed.push(wait);
     if (minRevision > this.#replica.lastRevision) this.#probeLeader();
   }
@@ -107,15 +107,14 @@ export class RevisionWaits {
   #checkWaits(): void {
     const { appliedRevision } = this;
     this.#lowestAwaited = Number.POSITIVE_INFINITY;
-    const descriptor = this.#context.stateMachine.keyRange(this.#replica.id);
+    const range = this.#context.stateMachine.keyRange(this.#replica.groupId);
     // There may be many waits, so their keys are checked only after a split.
     const isRangeUnchanged =
-      descriptor === null ||
-      (descriptor.system === this.#lastDescriptor?.system && equalBytes(descriptor.end, this.#lastDescriptor.end));
-    this.#lastDescriptor = descriptor;
+      range === null || (range.system === this.#lastRange?.system && equalBytes(range.end, this.#lastRange.end));
+    this.#lastRange = range;
     this.#waits = this.#waits.filter(({ pending, minRevision, coversKeys, resume }) => {
       if (pending.releaseIfAbandoned()) return false;
-      if (minRevision > appliedRevision && (isRangeUnchanged || coversKeys(descriptor))) {
+      if (minRevision > appliedRevision && (isRangeUnchanged || coversKeys(range))) {
         this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
         return true;
       }
@@ -138,9 +137,9 @@ export class RevisionWaits {
   #probeLeader(): void {
     if (this.#isProbing || this.#unprobed.length === 0) return;
     const { stateMachine, multiRaft } = this.#context;
-    const descriptor = stateMachine.keyRange(this.#replica.id);
-    if (descriptor === null) return;
-    const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(descriptor));
+    const range = stateMachine.keyRange(this.#replica.groupId);
+    if (range === null) return;
+    const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
     const reply = (response: Uint8Array): void => {
       if (response[0] === FRAME.leader) return;
       this.#isProbing = false;
@@ -149,7 +148,7 @@ export class RevisionWaits {
     };
     this.#isProbing = true;
     this.#context.submit(
-      revisionProbeFrame(this.#replica.id, descriptor, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs),
+      revisionProbeFrame(this.#replica.groupId, range, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs),
       { alive: true, reply },
     );
   }

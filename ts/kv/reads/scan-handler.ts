@@ -75,7 +75,7 @@ export class ScanHandler {
     const snapshotId = decodeCloseReadSnapshot(frameBody(frame));
     this.readSnapshots.forget(snapshotId);
     if (pending.isLeaderOnly) this.#deps.context.stateMachine.closeReadSnapshot(snapshotId);
-    else this.#closeSnapshot(snapshotId, shard.replica.id);
+    else this.#closeSnapshot(snapshotId, shard.replica.groupId);
     pending.reply(encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, 0, EMPTY_BYTES));
   }
 

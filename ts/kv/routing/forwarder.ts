@@ -55,14 +55,18 @@ export class Forwarder {
       return true;
     }
     if (!network.connected(target)) return false;
-    const request = this.#nextId;
+    const forwardId = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const copy = copySlice(frame, 0, frame.length);
-    if (!network.send(target, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy]))
+    if (
+      !network.send(target, encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs }, copy), [
+        copy,
+      ])
+    )
       return false;
     this.#nextId += 1;
-    this.#inFlight.add(request, { pending, target });
-    if (pending.isWatch) this.#watchIds.add(request);
+    this.#inFlight.add(forwardId, { pending, target });
+    if (pending.isWatch) this.#watchIds.add(forwardId);
     pending.dispatchState = 'dispatched';
     pending.releaseBudget();
     if (pending.kind !== FRAME.status) counters.forwarded++;
@@ -72,18 +76,18 @@ export class Forwarder {
 
   /** Relays a response unchanged. It is a client frame that already carries the client's request id. */
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
-    const { request } = decodeForward(head);
-    const forwarded = this.#inFlight.get(request);
+    const { requestId: forwardId } = decodeForward(head);
+    const forwarded = this.#inFlight.get(forwardId);
     if (forwarded?.target !== peer) return; // the request has been abandoned
-    this.#remove(request);
+    this.#remove(forwardId);
     forwarded.pending.reply(frame);
   }
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
   onDisconnected(id: ReplicaId): void {
-    for (const [request, { pending, target }] of this.#inFlight.entries()) {
-      if (target !== id || !this.#inFlight.has(request)) continue;
-      this.#remove(request);
+    for (const [forwardId, { pending, target }] of this.#inFlight.entries()) {
+      if (target !== id || !this.#inFlight.has(forwardId)) continue;
+      this.#remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(
         pending,
@@ -96,15 +100,15 @@ export class Forwarder {
     if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
   }
 
-  #remove(request: number): void {
-    this.#inFlight.remove(request);
-    this.#watchIds.delete(request);
+  #remove(forwardId: number): void {
+    this.#inFlight.remove(forwardId);
+    this.#watchIds.delete(forwardId);
   }
 
   /** Removes abandoned requests, whose responses may never arrive. */
   #sweep(): void {
-    for (const request of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned()))
-      this.#remove(request);
+    for (const forwardId of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned()))
+      this.#remove(forwardId);
     this.#sweepThreshold = Math.max(1024, 2 * this.#inFlight.size);
   }
 }

@@ -66,9 +66,9 @@ export class HandshakeHandler {
    * whether there were entries to apply.
    */
   requestApplyUntilFormed(): boolean {
-    const { membership, metaGroup: group } = this.#context.multiRaft;
-    if (membership.clusterId !== '' || group.applier.isIdle) return false;
-    group.applyNow();
+    const { membership, metaReplica } = this.#context.multiRaft;
+    if (membership.clusterId !== '' || metaReplica.applier.isIdle) return false;
+    metaReplica.applyNow();
     return true;
   }
 
@@ -121,7 +121,7 @@ export class HandshakeHandler {
  *
  * @throws EraftError ERAFT_VERSION, ERAFT_WRONG_CLUSTER
  */
-function validateHello({ versionMin, versionMax, cluster }: Hello, clusterId: string): void {
+function validateHello({ versionMin, versionMax, cluster: clientClusterId }: Hello, clusterId: string): void {
   if (versionMin > PROTOCOL_VERSION_MAX || versionMax < PROTOCOL_VERSION_MIN) {
     const range = `${versionMin} to ${versionMax}`;
     throw new EraftError(
@@ -129,17 +129,17 @@ function validateHello({ versionMin, versionMax, cluster }: Hello, clusterId: st
       `the client supports protocol versions ${range}, but this node uses version ${PROTOCOL_VERSION_MAX}. Upgrade the older side`,
     );
   }
-  if (cluster !== '' && cluster !== clusterId) {
-    throw new EraftError('ERAFT_WRONG_CLUSTER', `this node belongs to cluster ${clusterId}, not ${cluster}`);
+  if (clientClusterId !== '' && clientClusterId !== clusterId) {
+    throw new EraftError('ERAFT_WRONG_CLUSTER', `this node belongs to cluster ${clusterId}, not ${clientClusterId}`);
   }
 }
 
-function welcomeFrame(options: HandshakeOptions, cluster: string, hello: Hello): Uint8Array {
+function welcomeFrame(options: HandshakeOptions, clusterId: string, hello: Hello): Uint8Array {
   const { nodeId, version, inflightBatchesMax } = options;
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
     features: hello.features & FEATURE.direct,
-    cluster,
+    cluster: clusterId,
     node: nodeId,
     server: `eraft ${version}`,
     keyBytesMax: LIMITS.keyBytesMax,

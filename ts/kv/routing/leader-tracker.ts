@@ -35,16 +35,16 @@ export class LeaderTracker {
 
   /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
   get canReachAnyLeader(): boolean {
-    const { shardMap, metaGroup: metaReplica } = this.#options.multiRaft;
+    const { shardMap, metaReplica } = this.#options.multiRaft;
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#options.nodeId || this.#options.network.connected(id)) return true;
-    return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.id);
+    return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.groupId);
   }
 
   /** Explains why the meta group has no leader. */
   get noLeaderReason(): string {
-    return explainNoLeader(this.#options, this.#options.multiRaft.metaGroup) ?? 'a leader has just been elected';
+    return explainNoLeader(this.#options, this.#options.multiRaft.metaReplica) ?? 'a leader has just been elected';
   }
 
   /** Returns whether the store is split into shards and the shard of `key` has no known leader. */

@@ -5,7 +5,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
 import type { PendingRequest } from '../pending-request.js';
 
-interface NodeView {
+interface LocalNode {
   readonly multiRaft: MultiRaft<PendingRequest>;
   readonly network: Network;
   readonly nodeId: ReplicaId;
@@ -16,20 +16,20 @@ interface NodeView {
  * known.
  */
 export function explainNoLeader(
-  nodeView: NodeView,
-  { id: group, raft }: Pick<Replica<PendingRequest>, 'id' | 'raft'>,
+  localNode: LocalNode,
+  { groupId: group, raft }: Pick<Replica<PendingRequest>, 'groupId' | 'raft'>,
 ): string | undefined {
-  const { multiRaft, network, nodeId } = nodeView;
+  const { multiRaft, network, nodeId } = localNode;
   const { leader, conf } = raft;
   if (leader !== 0) return undefined;
   if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
-  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, nodeView)).join(' and ');
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
-    const isMetaGroup = group === multiRaft.metaGroup.id;
+    const isMetaGroup = group === multiRaft.metaReplica.groupId;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
     const recoveryCommand =
       multiRaft.shardMap.find(group)?.system === true
@@ -48,16 +48,16 @@ export function explainNoLeader(
 }
 
 /** Like `explainNoLeader`, for a shard that has no local replica. Uses this node's cached map of all shards. */
-export function explainNoRemoteLeader(nodeView: NodeView, group: number): string | undefined {
-  const { leader = 0, nodes = [] } = nodeView.multiRaft.shardMap.find(group) ?? {};
+export function explainNoRemoteLeader(localNode: LocalNode, group: number): string | undefined {
+  const { leader = 0, nodes = [] } = localNode.multiRaft.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
-  const unreachable = nodes.filter((id) => id !== nodeView.nodeId && !nodeView.network.connected(id));
+  const unreachable = nodes.filter((id) => id !== localNode.nodeId && !localNode.network.connected(id));
   if (unreachable.length === 0) return `this node does not know the leader of shard ${group}`;
-  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, nodeView)).join(' and ');
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
   return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
-function describeUnreachableNode(id: ReplicaId, { multiRaft }: NodeView): string {
+function describeUnreachableNode(id: ReplicaId, { multiRaft }: LocalNode): string {
   const { ms, wasConnected } = multiRaft.disconnectedFor(id);
   const duration = wasConnected
     ? `unreachable for ${Math.round(ms / 1_000)} s`

@@ -54,7 +54,7 @@ class PeerSink implements ResponseSink {
   sendResponse(forwardId: number, frame: Uint8Array): void {
     const { network, multiRaft } = this.#context;
     const copy = copySlice(frame, 0, frame.length);
-    const head = encodeForward(PEER_FRAME.forwardReply, { request: forwardId, deadlineMs: 0 }, copy);
+    const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId, deadlineMs: 0 }, copy);
     network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#onCapacity : undefined);
     multiRaft.requestNetworkFlush();
   }

@@ -106,8 +106,8 @@ export class Router {
       if (header.kind === FRAME.write && !isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
         throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
-      const request = frame.length >= 12 ? readRequestId(frame) : 0;
-      requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaGroup.id, request));
+      const requestId = frame.length >= 12 ? readRequestId(frame) : 0;
+      requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaReplica.groupId, requestId));
       return;
     }
     const pending = this.#createPending(requester, header, header.deadlineMs);
@@ -139,8 +139,8 @@ export class Router {
   }
 
   /** Called when a replica's role or leader has changed. */
-  onRole(shard: Shard): void {
-    if (shard.replica.raft.role !== 'leader') this.#scans.readSnapshots.closeForwarded(shard.replica.id);
+  onRoleChange(shard: Shard): void {
+    if (shard.replica.raft.role !== 'leader') this.#scans.readSnapshots.closeForwarded(shard.replica.groupId);
     this.releaseWaiting(shard);
   }
 
@@ -167,9 +167,13 @@ export class Router {
     return this.#deps.forwarder.forward(frame, pending, to);
   }
 
-  #createPending(requester: Requester, { kind, group, request }: FrameHeader, deadlineMs: number): PendingRequest {
+  #createPending(
+    requester: Requester,
+    { kind, group, request: requestId }: FrameHeader,
+    deadlineMs: number,
+  ): PendingRequest {
     const timeoutMs = Math.min(deadlineMs === 0 ? DEADLINE_MS_DEFAULT : deadlineMs, DEADLINE_MS_MAX);
-    const pending = new PendingRequest(requester, kind, group, request, this.#deps.context.clock.now() + timeoutMs);
+    const pending = new PendingRequest(requester, kind, group, requestId, this.#deps.context.clock.now() + timeoutMs);
     this.#deps.deadlines.add(pending);
     return pending;
   }
@@ -180,10 +184,10 @@ export class Router {
       const { shards, multiRaft, context } = this.#deps;
       if (rejectIfStaleRoute(context, frame, pending)) return;
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
-      const metaGroup = multiRaft.metaGroup.id;
+      const metaGroup = multiRaft.metaReplica.groupId;
       const shard = shards.get(CLUSTER_FRAME_KINDS.has(header.kind) ? metaGroup : header.group);
       // A replica that is still waiting for its initial data cannot serve requests.
-      const isLocal = shard !== undefined && (shard.replica.id === metaGroup || shard.replica.applier.applied > 0);
+      const isLocal = shard !== undefined && (shard.replica.groupId === metaGroup || shard.replica.applier.applied > 0);
       if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isLocal ? shard : undefined);
       else if (header.kind === FRAME.crossShardSnapshot)
@@ -252,16 +256,16 @@ export class Router {
 
   #onRead(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
-    const head = decodeReadSummary(body);
+    const readSummary = decodeReadSummary(body);
     shard.transactions.retryIfBlocked(frame, pending);
-    if (head.isFromCrossShardSnapshot)
+    if (readSummary.isFromCrossShardSnapshot)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         'the cross-shard snapshot is no longer open on this node. Retry the read',
       );
-    if (head.linearizable)
-      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addRead(body, head, pending));
-    else shard.reads.addRead(body, head, pending);
+    if (readSummary.linearizable)
+      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addRead(body, readSummary, pending));
+    else shard.reads.addRead(body, readSummary, pending);
   }
 
   /**
@@ -310,13 +314,13 @@ export class Router {
 
   /** Responds to a peer with this node's compaction result, and to a client with the results of all nodes. */
   #onCompact(frame: Uint8Array, pending: PendingRequest): void {
-    const job = decodeCompactRequest(frameBody(frame));
+    const jobId = decodeCompactRequest(frameBody(frame));
     const { compactions } = this.#deps;
     const { group, requestId } = pending;
-    if (pending.isLeaderOnly) pending.reply(encodeCompactReply([compactions.pollLocal(job)], group, requestId));
+    if (pending.isLeaderOnly) pending.reply(encodeCompactReply([compactions.pollLocal(jobId)], group, requestId));
     else {
       void compactions
-        .pollAllNodes(job, this.#peerTimeoutMs(pending))
+        .pollAllNodes(jobId, this.#peerTimeoutMs(pending))
         .then((results) => pending.reply(encodeCompactReply(results, group, requestId)));
     }
   }

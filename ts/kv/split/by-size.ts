@@ -104,10 +104,10 @@ export class SizeSplitCheck {
     const { multiRaft, stateMachine, clock } = this.#context;
     const startedAt = clock.now();
     return new Promise((resolve, reject) => {
-      const tag = multiRaft.tags.register((status, slab, start, end) => {
+      const tag = multiRaft.tags.register((status, buffer, start, end) => {
         if (status !== 0)
           return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
-        const result = Buffer.from(slab.subarray(start, end));
+        const result = Buffer.from(buffer.subarray(start, end));
         const span = end === start ? null : { weight: result.readUInt32LE(0), key: toLatin1(result.subarray(4)) };
         clock.after(Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX), () => resolve(span));
       });

@@ -36,13 +36,13 @@ export class LoadMeter {
     this.#random = random;
   }
 
-  onWrite(frame: Uint8Array, commands: number): void {
+  onWrite(frame: Uint8Array, commandCount: number): void {
     this.writtenBytes += frame.length;
-    this.#count(commands, frame, decodeWriteOperations);
+    this.#count(commandCount, frame, decodeWriteOperations);
   }
 
-  onRead(body: Uint8Array, keys: number): void {
-    this.#count(keys, body, decodeReadOperations);
+  onRead(body: Uint8Array, keyCount: number): void {
+    this.#count(keyCount, body, decodeReadOperations);
   }
 
   onScan(body: Uint8Array): void {

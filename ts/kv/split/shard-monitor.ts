@@ -37,7 +37,7 @@ export class ShardSplitMonitor {
   /**
    * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
    */
-  #rejectedAt: number | null = null;
+  #lastSizeAttemptAt: number | null = null;
   #rejectionCount = 0;
 
   constructor(context: KvContext, shard: Shard, { start, end }: GroupRange) {
@@ -51,14 +51,14 @@ export class ShardSplitMonitor {
     const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
     this.#loadCheck = new LoadSplitCheck(meter, containsKey, context.clock.now());
     this.#sizeCheck =
-      this.#limits.size === null ? null : new SizeSplitCheck(context, replica.id, meter, this.#limits.size);
+      this.#limits.size === null ? null : new SizeSplitCheck(context, replica.groupId, meter, this.#limits.size);
   }
 
   get isValid(): boolean {
     const { multiRaft } = this.#context;
-    const { isEstablishedLeader, isStopped, raft, id } = this.#shard.replica;
+    const { isEstablishedLeader, isStopped, raft, groupId } = this.#shard.replica;
     const { size, load } = effectiveSplitLimits(multiRaft.membership.conf.splitLimits);
-    const descriptor = multiRaft.shardMap.find(id);
+    const descriptor = multiRaft.shardMap.find(groupId);
     const isUnchanged =
       descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
     return isUnchanged && isEstablishedLeader && !isStopped && raft.term === this.#term;
@@ -78,7 +78,9 @@ export class ShardSplitMonitor {
   isSizeScanDue(now: number, estimate: number): boolean {
     const sizeState = this.#sizeCheck?.checkEstimate(estimate);
     if (sizeState === 'small') this.#blockedSplits.delete('size');
-    return sizeState === 'scanDue' && (this.#rejectedAt === null || now - this.#rejectedAt >= this.#periodMs);
+    return (
+      sizeState === 'scanDue' && (this.#lastSizeAttemptAt === null || now - this.#lastSizeAttemptAt >= this.#periodMs)
+    );
   }
 
   /**
@@ -88,28 +90,32 @@ export class ShardSplitMonitor {
   async scanSize(): Promise<void> {
     const limit = this.#limits.size;
     if (this.#sizeCheck === null || limit === null || !this.isValid) return;
-    const excess = { by: 'size', limit } as const;
+    const exceededLimit = { by: 'size', limit } as const;
     const reason =
-      this.#rejectedAt === null || ++this.#rejectionCount % REJECTIONS_PER_RESCAN === 0
+      this.#lastSizeAttemptAt === null || ++this.#rejectionCount % REJECTIONS_PER_RESCAN === 0
         ? ''
-        : await this.#requestSplit(excess, '');
-    this.#rejectedAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
+        : await this.#requestSplit(exceededLimit, '');
+    this.#lastSizeAttemptAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
-    await this.#applyDecision(excess, decision);
-    if (decision === null) this.#rejectedAt = null;
+    await this.#applyDecision(exceededLimit, decision);
+    if (decision === null) this.#lastSizeAttemptAt = null;
   }
 
   get #periodMs(): number {
     return this.#context.limits.splitAfterMs / LOAD_PERIODS;
   }
 
-  async #applyDecision(excess: ExceededLimit, decision: SplitDecision | null): Promise<void> {
+  async #applyDecision(exceededLimit: ExceededLimit, decision: SplitDecision | null): Promise<void> {
     if (!this.isValid) return;
     const reason =
-      decision === null ? '' : 'reason' in decision ? decision.reason : await this.#requestSplit(excess, decision.key);
-    if (reason === '') this.#blockedSplits.delete(excess.by);
-    else this.#blockedSplits.set(excess.by, { shard: this.#shard.replica.id, ...excess, reason });
+      decision === null
+        ? ''
+        : 'reason' in decision
+          ? decision.reason
+          : await this.#requestSplit(exceededLimit, decision.key);
+    if (reason === '') this.#blockedSplits.delete(exceededLimit.by);
+    else this.#blockedSplits.set(exceededLimit.by, { shard: this.#shard.replica.groupId, ...exceededLimit, reason });
   }
 
   /**
@@ -117,12 +123,12 @@ export class ShardSplitMonitor {
    *
    * @returns The reason for a rejection, or an empty string on success.
    */
-  async #requestSplit(excess: ExceededLimit, key: string): Promise<string> {
+  async #requestSplit(exceededLimit: ExceededLimit, key: string): Promise<string> {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
       await requestBody(
         this.#context.submit,
-        encodePlacementRequest({ type: 'autoSplit', ...excess, ...keys }),
+        encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys }),
         FRAME.configuration,
       );
       return '';

@@ -52,14 +52,14 @@ export class AutoSplitter {
   }
 
   #checkShard(shard: Shard, now: number): void {
-    const descriptor = this.#context.stateMachine.keyRange(shard.replica.id);
-    if (descriptor === null || descriptor.system) return;
+    const range = this.#context.stateMachine.keyRange(shard.replica.groupId);
+    if (range === null || range.system) return;
     const existing = this.#monitors.get(shard);
-    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, descriptor);
+    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, range);
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
     void this.#logFailure(monitor, monitor.checkLoad(now));
-    if (!monitor.isSizeScanDue(now, descriptor.bytes) || this.#sizeScanQueue.has(monitor)) return;
+    if (!monitor.isSizeScanDue(now, range.bytes) || this.#sizeScanQueue.has(monitor)) return;
     if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
   }
 

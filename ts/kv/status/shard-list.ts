@@ -49,16 +49,17 @@ const APPLY_LAG_MAX = 100;
  * only until the first split, after which it has no user keys.
  */
 export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
-  const metaGroup = multiRaft.metaGroup.id;
+  const metaGroup = multiRaft.metaReplica.groupId;
   const initialized = multiRaft.replicas.filter(
-    ({ id, applier }) => applier.applied > 0 && (id !== metaGroup || stateMachine.keyRange(id)?.system === false),
+    ({ groupId, applier }) =>
+      applier.applied > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
   );
-  const lagging = multiRaft.replicas.filter(({ id, raft, applier }) => {
+  const lagging = multiRaft.replicas.filter(({ groupId, raft, applier }) => {
     return (
       raft.leader === 0 ||
       raft.installing ||
       raft.commit - applier.applied > APPLY_LAG_MAX ||
-      (id !== metaGroup && applier.applied === 0)
+      (groupId !== metaGroup && applier.applied === 0)
     );
   });
   return {

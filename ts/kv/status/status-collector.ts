@@ -58,12 +58,12 @@ export class StatusCollector {
     if (this.#failed) return 'failed';
     const { membershipState } = multiRaft;
     if (membershipState !== 'member') return membershipState;
-    return multiRaft.metaGroup.raft.role;
+    return multiRaft.metaReplica.raft.role;
   }
 
   localStatus(): NodeStatus {
     const { multiRaft, stateMachine, nodeId, version } = this.#options;
-    const { raft, applier } = multiRaft.metaGroup;
+    const { raft, applier } = multiRaft.metaReplica;
     const { logBytes, storeBytes, diskFull } = multiRaft.progress;
     const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
     const { statusNote } = multiRaft;
@@ -80,12 +80,12 @@ export class StatusCollector {
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
       firstIndex: raft.firstIndex,
-      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.metaGroup.id),
+      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.metaReplica.groupId),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: multiRaft.replicas.some((group) => group.raft.installing),
+      installing: multiRaft.replicas.some((replica) => replica.raft.installing),
       diskFull,
       ...(this.#isStorageClosed
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
@@ -143,9 +143,9 @@ export class StatusCollector {
   async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
     const { multiRaft, nodeId } = this.#options;
     const nodes = await this.nodeStatuses(timeoutMs);
-    const { leader } = multiRaft.metaGroup.raft;
+    const { leader } = multiRaft.metaReplica.raft;
     const { clusterId, conf } = multiRaft.membership;
-    const isSplit = multiRaft.shardMap.find(multiRaft.metaGroup.id)?.system === true;
+    const isSplit = multiRaft.shardMap.find(multiRaft.metaReplica.groupId)?.system === true;
     const shards = isSplit ? listShards(multiRaft.shardMap) : {};
     const { learners } = confStateOf(conf);
     return {
@@ -162,7 +162,7 @@ export class StatusCollector {
 
   #peerStatuses(): PeerStatus[] {
     const { multiRaft, nodeId, network } = this.#options;
-    const progress = new Map(multiRaft.metaGroup.raft.progress().map((entry) => [entry.id, entry]));
+    const progress = new Map(multiRaft.metaReplica.raft.progress().map((entry) => [entry.id, entry]));
     return multiRaft.membership.ids
       .filter((id) => id !== nodeId)
       .map((id) => {
@@ -210,7 +210,7 @@ export class StatusCollector {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       const isSent = this.#sendToPeer(
-        encodeFrame(FRAME.status, multiRaft.metaGroup.id, 0, 0, EMPTY_BYTES),
+        encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, 0, 0, EMPTY_BYTES),
         { alive: true, reply },
         id,
         timeoutMs,

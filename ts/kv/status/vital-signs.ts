@@ -47,8 +47,8 @@ export class VitalSigns {
   read(): Vitals {
     const { multiRaft, clock, counters, storage } = this.#deps;
     const { syncCount, syncMicros } = storage.stats();
-    const now = { at: clock.now(), term: multiRaft.metaGroup.raft.term, syncCount, syncMicros };
-    const oldestSample = this.#recordSample(now);
+    const sample = { at: clock.now(), term: multiRaft.metaReplica.raft.term, syncCount, syncMicros };
+    const oldestSample = this.#recordSample(sample);
     const baseline =
       syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
     const syncs = syncCount - baseline.syncCount;
@@ -56,14 +56,14 @@ export class VitalSigns {
     return {
       timeMs: this.timeMs,
       startedMs: this.#startedUnixMs,
-      uptimeMs: Math.round(now.at - this.#startedAt),
+      uptimeMs: Math.round(sample.at - this.#startedAt),
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
       writeSeconds: { bounds, counts },
       syncMs: Math.round((syncMicros - baseline.syncMicros) / Math.max(1, syncs)) / 1000,
       syncs,
       syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
-      elections: now.term - oldestSample.term,
+      elections: sample.term - oldestSample.term,
       receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
       lags: this.#followerLags(),
       ...this.resourceUsage(),
@@ -77,20 +77,20 @@ export class VitalSigns {
   }
 
   /** Keeps `sample` if the last kept one is old enough. Returns the oldest sample within the recent window. */
-  #recordSample(now: CounterSample): CounterSample {
-    this.#samples = this.#samples.filter(({ at }) => now.at - at <= RECENT_WINDOW_MS);
-    if (this.#samples.every(({ at }) => now.at - at >= SAMPLE_INTERVAL_MS)) this.#samples.push(now);
-    return this.#samples[0] ?? now;
+  #recordSample(sample: CounterSample): CounterSample {
+    this.#samples = this.#samples.filter(({ at }) => sample.at - at <= RECENT_WINDOW_MS);
+    if (this.#samples.every(({ at }) => sample.at - at >= SAMPLE_INTERVAL_MS)) this.#samples.push(sample);
+    return this.#samples[0] ?? sample;
   }
 
   #followerLags(): FollowerLag[] {
     const lags: FollowerLag[] = [];
-    for (const { id: shard, raft } of this.#deps.multiRaft.replicas) {
+    for (const { groupId: shard, raft } of this.#deps.multiRaft.replicas) {
       for (const { id, match, state } of raft.progress()) {
-        const snapshot = state === 'snapshot';
+        const needsSnapshot = state === 'snapshot';
         // A match index of zero means that the follower has not responded yet, so its lag is unknown.
-        if (snapshot || (match > 0 && match < raft.commit))
-          lags.push({ shard, node: nodeOf(id), entries: raft.commit - match, snapshot });
+        if (needsSnapshot || (match > 0 && match < raft.commit))
+          lags.push({ shard, node: nodeOf(id), entries: raft.commit - match, snapshot: needsSnapshot });
       }
     }
     return lags.sort((a, b) => Number(b.snapshot) - Number(a.snapshot) || b.entries - a.entries).slice(0, LAGS_MAX);

@@ -105,7 +105,7 @@ export class Coordinator {
 
   /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
   stop(): void {
-    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.id);
+    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.groupId);
     this.#processQueue();
   }
 
@@ -191,7 +191,7 @@ export class Coordinator {
         if (result === 'refused') abortLock(context, lock);
       });
     }
-    for (const batch of batches) this.#proposeBatch(batch, () => this.#requeue([batch], replica.id, true));
+    for (const batch of batches) this.#proposeBatch(batch, () => this.#requeue([batch], replica.groupId, true));
     for (const lock of locks) {
       this.#resolvingCount++;
       this.#proposeStep(decideStep(lock), (result) =>
@@ -235,7 +235,7 @@ export class Coordinator {
     const { context, replica, writes } = this.#deps;
     const { frame, pending } = batch;
     if (pending.releaseIfAbandoned()) return;
-    if (shard === replica.id)
+    if (shard === replica.groupId)
       writes.propose(frame, pending); // the result reports which keys are locked
     else
       this.#proposeBatch(batch, () =>
@@ -258,9 +258,15 @@ export class Coordinator {
   /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
   #proposeStep(step: TxnStep, onResult: (result: StepResult) => void = () => undefined): void {
     const { replica, writes } = this.#deps;
-    const pending = new PendingRequest(stepRequester(onResult), FRAME.write, replica.id, 0, Number.POSITIVE_INFINITY);
+    const pending = new PendingRequest(
+      stepRequester(onResult),
+      FRAME.write,
+      replica.groupId,
+      0,
+      Number.POSITIVE_INFINITY,
+    );
     pending.isTxnStep = true;
-    writes.propose(encodeStep(replica.id, step), pending);
+    writes.propose(encodeStep(replica.groupId, step), pending);
   }
 }
 

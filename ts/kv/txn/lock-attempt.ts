@@ -74,7 +74,7 @@ export class LockAttempt {
 
   start(): void {
     const { context, replica: coordinator } = this.#deps;
-    const others = this.#shards.filter(({ group }) => group !== coordinator.id);
+    const others = this.#shards.filter(({ group }) => group !== coordinator.groupId);
     const leaderless = others.find(({ group }) => !context.hasLeader(group));
     if (leaderless !== undefined) this.fail(leaderless.group);
     else this.#lockRemaining();
@@ -82,7 +82,8 @@ export class LockAttempt {
 
   #lockRemaining(): void {
     const remaining = this.#shards.filter(({ isLocked }) => !isLocked);
-    if (remaining.filter(({ group }) => group !== this.#deps.replica.id).length > 1) this.#tryLockInParallel(remaining);
+    if (remaining.filter(({ group }) => group !== this.#deps.replica.groupId).length > 1)
+      this.#tryLockInParallel(remaining);
     else this.#lockNextBlocking();
   }
 
@@ -121,7 +122,7 @@ export class LockAttempt {
   #lockNextBlocking(): void {
     const { replica } = this.#deps;
     const next = this.#shards.find(({ isLocked }) => !isLocked);
-    if (!canPropose(replica, this.#term)) this.fail(replica.id);
+    if (!canPropose(replica, this.#term)) this.fail(replica.groupId);
     else if (next !== undefined)
       this.#lockShard(next, PREPARE_MODE.wait, () => (next.isLocked ? this.#lockRemaining() : this.fail(next.group)));
     else {
@@ -132,7 +133,7 @@ export class LockAttempt {
   }
 
   #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
-    if (shardKeys.group === this.#deps.replica.id) this.#lockLocalKeys(shardKeys, lockMode, onDone);
+    if (shardKeys.group === this.#deps.replica.groupId) this.#lockLocalKeys(shardKeys, lockMode, onDone);
     else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
   }
 
@@ -156,7 +157,7 @@ export class LockAttempt {
    * Sends a prepare step to a participant. The participant may lock only a prefix of `keys`, in which case further
    * steps lock the remainder.
    */
-  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], flags: number, onDone: () => void): void {
+  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], lockMode: number, onDone: () => void): void {
     const { context, replica: coordinator } = this.#deps;
     const [firstKey = ''] = keys;
     const value = encodeLockRequests(
@@ -166,14 +167,14 @@ export class LockAttempt {
     sendStep(
       context,
       shardKeys.group,
-      { kind: COMMAND.prepare, flags, key: firstKey, value, number: coordinator.id },
+      { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
       (result) => {
         const readSet = decodeKeySetChunk(result);
         if (readSet === undefined || this.#abortedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();
         const lock = {
           ...readSet,
-          coordinator: coordinator.id,
+          coordinator: coordinator.groupId,
           firstKey,
           lastKey: keys[readSet.count - 1] ?? firstKey,
         };

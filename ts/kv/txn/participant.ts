@@ -114,10 +114,10 @@ export class Participant {
 
   /** Stops granting locks. Calls `onDrained` once none of this shard's keys is locked. */
   pauseLocking(onDrained: () => void): LockingPause {
-    const pauseLocking = { end: () => void this.#pauses.delete(pauseLocking) };
-    this.#pauses.set(pauseLocking, onDrained);
+    const pause = { end: () => void this.#pauses.delete(pause) };
+    this.#pauses.set(pause, onDrained);
     this.onApplied();
-    return pauseLocking;
+    return pause;
   }
 
   onApplied(): void {
@@ -126,10 +126,10 @@ export class Participant {
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     if (
       this.#arePreparesApplied &&
-      context.stateMachine.transactionLocks(replica.id).every(({ coordinator }) => coordinator === replica.id)
+      context.stateMachine.transactionLocks(replica.groupId).every(({ coordinator }) => coordinator === replica.groupId)
     ) {
-      for (const [pauseLocking, onDrained] of this.#pauses) {
-        this.#pauses.set(pauseLocking, null);
+      for (const [pause, onDrained] of this.#pauses) {
+        this.#pauses.set(pause, null);
         onDrained?.();
       }
     } else if (!replica.applier.isIdle) {

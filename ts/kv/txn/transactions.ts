@@ -71,7 +71,9 @@ export class Transactions {
     const stuck = [...this.#openLocks.values()].filter(
       ({ firstSeenAt }) => context.clock.now() - firstSeenAt > STUCK_AGE_MS,
     );
-    return [...new Set(stuck.map(({ lock }) => lock.coordinator))].filter((coordinator) => coordinator !== replica.id);
+    return [...new Set(stuck.map(({ lock }) => lock.coordinator))].filter(
+      (coordinator) => coordinator !== replica.groupId,
+    );
   }
 
   /**
@@ -160,7 +162,7 @@ export class Transactions {
     const { context, replica } = this.#deps;
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     const now = context.clock.now();
-    const locks = context.stateMachine.transactionLocks(replica.id).map(({ name, coordinator, first, last }) => ({
+    const locks = context.stateMachine.transactionLocks(replica.groupId).map(({ name, coordinator, first, last }) => ({
       name: toLatin1(name),
       coordinator,
       firstKey: toLatin1(first),
@@ -183,7 +185,7 @@ export class Transactions {
   #resolve(tracked: { readonly lock: TxnLock; resolveAt: number }): void {
     const { lock } = tracked;
     const { context, replica } = this.#deps;
-    const isCoordinator = lock.coordinator === replica.id;
+    const isCoordinator = lock.coordinator === replica.groupId;
     // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
     if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
     tracked.resolveAt = Number.POSITIVE_INFINITY;

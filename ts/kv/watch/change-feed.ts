@@ -36,7 +36,7 @@ const HEAD_WINDOW_BYTES = 256 * KiB;
 const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
 
 const UNBOUNDED = new Uint8Array(0);
-const ALL_KEYS = {
+const ALL_CHANGES_REQUEST = {
   cluster: '',
   first: UNBOUNDED,
   end: UNBOUNDED,
@@ -130,11 +130,11 @@ export class ChangeFeed {
     const { clock, stateMachine } = this.#context;
     if (clock.now() - this.#retentionRenewedAt < RETENTION_RENEW_MS) return;
     this.#retentionRenewedAt = clock.now();
-    const { id } = this.#replica;
-    const descriptor = stateMachine.keyRange(id);
-    if (descriptor === null || descriptor.system) return;
+    const { groupId } = this.#replica;
+    const range = stateMachine.keyRange(groupId);
+    if (range === null || range.system) return;
     this.#context.submit(
-      encodeSingleCommand(id, COMMAND.retainChanges, descriptor.start.length > 0 ? descriptor.start : SMALLEST_KEY),
+      encodeSingleCommand(groupId, COMMAND.retainChanges, range.start.length > 0 ? range.start : SMALLEST_KEY),
       DISCARD_RESPONSE,
     );
   }
@@ -159,7 +159,7 @@ export class ChangeFeed {
   /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
   #scanChanges(): void {
     if (this.#isScanning || this.#replica.isStopped) return;
-    const { id: group, applier } = this.#replica;
+    const { groupId: group, applier } = this.#replica;
     const { applied } = applier;
     const position = this.#nextScanPosition(applied !== this.#scannedAppliedIndex);
     if (position === Number.POSITIVE_INFINITY) return;
@@ -177,7 +177,7 @@ export class ChangeFeed {
       this.#isScanning = false;
       this.#scanChanges();
     });
-    const request = { ...ALL_KEYS, group, position, keysOnly: true, longPoll: false };
+    const request = { ...ALL_CHANGES_REQUEST, group, position, keysOnly: true, longPoll: false };
     stateMachine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
   }
 

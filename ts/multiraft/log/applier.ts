@@ -20,11 +20,11 @@ const EXECUTION_LAG_MAX = 4;
  */
 export class Applier {
   readonly #stateMachine: StateMachine;
-  readonly #group: number;
+  readonly #groupId: number;
   readonly #limits: NodeLimits;
   readonly #schedule: () => void;
   readonly #pendingBatches: number[] = []; // the last index of each unfinished apply batch
-  #target: number;
+  #targetIndex: number;
   #submittedForExecution: number; // the last index submitted for execution
   #submittedForApply: number; // the last index submitted to be applied
   #applied: number;
@@ -42,7 +42,7 @@ export class Applier {
 
   constructor(
     stateMachine: StateMachine,
-    group: number,
+    groupId: number,
     applied: number,
     limits: NodeLimits,
     schedule: () => void,
@@ -50,10 +50,10 @@ export class Applier {
   ) {
     this.#timer = timer;
     this.#stateMachine = stateMachine;
-    this.#group = group;
+    this.#groupId = groupId;
     this.#limits = limits;
     this.#schedule = schedule;
-    this.#target = applied;
+    this.#targetIndex = applied;
     this.#submittedForExecution = applied;
     this.#submittedForApply = applied;
     this.#applied = applied;
@@ -66,7 +66,7 @@ export class Applier {
 
   /** The highest index that the Raft core allows to be applied. */
   get target(): number {
-    return this.#target;
+    return this.#targetIndex;
   }
 
   /** The number of apply batches that the storage engine has not finished. */
@@ -82,7 +82,7 @@ export class Applier {
   /** True if nothing more can be submitted now. */
   get isIdle(): boolean {
     return (
-      this.#paused || this.#submittedForApply >= this.#target || this.#pendingBatches.length >= PENDING_BATCHES_MAX
+      this.#paused || this.#submittedForApply >= this.#targetIndex || this.#pendingBatches.length >= PENDING_BATCHES_MAX
     );
   }
 
@@ -92,14 +92,14 @@ export class Applier {
    */
   get isBehind(): boolean {
     if (this.#awaitedResultIndex === 0) return false;
-    const lag = this.#awaitedResultIndex - this.#stateMachine.executedIndex(this.#group);
+    const lag = this.#awaitedResultIndex - this.#stateMachine.executedIndex(this.#groupId);
     if (lag <= 0) this.#awaitedResultIndex = 0;
     return lag > EXECUTION_LAG_MAX;
   }
 
   /** Allows entries up to `target` to be applied. `bytes` is the size of the entries appended since the last call. */
   allowUpTo(target: number, bytes: number): void {
-    if (target > this.#target) this.#target = target;
+    if (target > this.#targetIndex) this.#targetIndex = target;
     this.#unappliedBytes += bytes;
   }
 
@@ -120,7 +120,7 @@ export class Applier {
     this.#unappliedBytes = 0;
     this.#pendingBatches.length = 0;
     this.#awaitedResultIndex = 0;
-    this.#target = index;
+    this.#targetIndex = index;
     this.#submittedForExecution = index;
     this.#submittedForApply = index;
     this.#applied = index;
@@ -140,29 +140,29 @@ export class Applier {
    */
   run(wantsResults: (from: number, to: number) => boolean): boolean {
     if (this.#paused) return false;
-    if (this.#submittedForApply >= this.#target) {
+    if (this.#submittedForApply >= this.#targetIndex) {
       this.#applyDue = false;
       this.#isUrgent = false;
       return false;
     }
-    const needsResults = wantsResults(this.#submittedForExecution, this.#target);
+    const needsResults = wantsResults(this.#submittedForExecution, this.#targetIndex);
     const due = this.#applyDue || this.#unappliedBytes >= this.#limits.applyLagBytesMax;
     if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(needsResults);
     if (needsResults) {
-      if (!this.#stateMachine.execute(this.#group, this.#target)) this.#awaitedResultIndex = this.#target;
-      this.#submittedForExecution = this.#target;
+      if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
+      this.#submittedForExecution = this.#targetIndex;
     }
     if (!due) this.#timer.schedule(this.#onTimer, this.#limits.applyIdleMs);
     return false;
   }
 
   #apply(needsResults: boolean): boolean {
-    const to = this.#target;
+    const to = this.#targetIndex;
     this.#submittedForExecution = to;
     this.#submittedForApply = to;
     this.#unappliedBytes = 0;
     this.#applyDue = false;
-    const done = this.#stateMachine.apply(this.#group, to, needsResults, this.#isUrgent);
+    const done = this.#stateMachine.apply(this.#groupId, to, needsResults, this.#isUrgent);
     this.#isUrgent = false;
     if (done) this.#applied = to;
     else {
@@ -182,13 +182,13 @@ export class Applier {
 
   /** Reads the applied index from the storage engine. Returns whether it has advanced. */
   pollProgress(applyCount: number): boolean {
-    if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#group))
+    if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#groupId))
       this.#awaitedResultIndex = 0;
     // The index that the storage reports may already belong to the snapshot being installed.
     if (this.#paused && this.#pendingBatches.length === 0) return false;
     if (applyCount === this.#lastApplyCount) return false;
     this.#lastApplyCount = applyCount;
-    const applied = this.#stateMachine.appliedIndex(this.#group);
+    const applied = this.#stateMachine.appliedIndex(this.#groupId);
     while ((this.#pendingBatches[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#pendingBatches.shift();
     if (applied <= this.#applied) return false;
     this.#applied = applied;

@@ -11,7 +11,7 @@ const CHECK_INTERVAL_MS = 250;
 type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
 
 export interface LogCompactorOptions {
-  readonly id: number;
+  readonly nodeId: number;
   readonly storage: Storage;
   readonly logger: Logger;
   readonly limits: NodeLimits;
@@ -23,7 +23,7 @@ export interface LogCompactorOptions {
  * after the store (RocksDB) has flushed its effects to disk.
  */
 export class LogCompactor<Waiter> {
-  readonly #group: Replica<Waiter>;
+  readonly #replica: Replica<Waiter>;
   readonly #options: LogCompactorOptions;
   readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
   #requestedIndex = 0; // The applied index at which compaction was requested, or zero if no request is pending.
@@ -36,11 +36,11 @@ export class LogCompactor<Waiter> {
 
   /** @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. */
   constructor(
-    group: Replica<Waiter>,
+    replica: Replica<Waiter>,
     options: LogCompactorOptions,
     snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>,
   ) {
-    this.#group = group;
+    this.#replica = replica;
     this.#options = options;
     this.#snapshotRetention = snapshotRetention;
     options.logUsage.groupCount += 1;
@@ -48,7 +48,7 @@ export class LogCompactor<Waiter> {
 
   /** Requests compaction of all but the newest entries, as soon as the store has flushed the current applied index. */
   request(): void {
-    this.#requestedIndex = this.#group.applier.applied;
+    this.#requestedIndex = this.#replica.applier.applied;
   }
 
   /**
@@ -58,34 +58,34 @@ export class LogCompactor<Waiter> {
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
     const { logBytes, diskFull } = disk;
     const { storage, limits, logUsage: total } = this.#options;
-    const { id: group, raft, applier } = this.#group;
+    const { groupId, raft, applier } = this.#replica;
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
     this.#lastCheckAt = now;
     this.#lastFlushCount = disk.flushCount;
-    const compacted = Math.min(storage.log.compactedIndex(group), applier.applied);
+    const compacted = Math.min(storage.log.compactedIndex(groupId), applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
-    const flushed = storage.stateMachine.flushedIndex(group);
-    const requested = this.#requestedIndex > 0;
+    const flushedIndex = storage.stateMachine.flushedIndex(groupId);
+    const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = this.#snapshotRetention();
     const target = compactionIndex({
       raft,
       total,
       limits,
-      flushed,
+      flushedIndex,
       retainAfterIndex,
       logLimitFactor: diskFull ? 1 : logLimitFactor,
-      requested,
+      isRequested,
     });
     // Each call wakes a thread, so a quiescent replica makes it only if the target has advanced.
     if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget))
-      storage.log.compact(group, target);
+      storage.log.compact(groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
-    if (flushed >= this.#requestedIndex) this.#requestedIndex = 0;
+    if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
     const isTooLong = exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
-    if (!isTooLong && !requested) return;
-    if (now - total.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushed >= applier.applied) return;
+    if (!isTooLong && !isRequested) return;
+    if (now - total.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
     total.lastFlushRequestAt = now;
     storage.stateMachine.flush();
   }
@@ -99,7 +99,7 @@ export class LogCompactor<Waiter> {
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
     const { limits, logUsage: total } = this.#options;
-    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#group.raft.firstIndex;
+    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#replica.raft.firstIndex;
     const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, total.bytes), total.entries, limits);
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
@@ -113,8 +113,8 @@ export class LogCompactor<Waiter> {
   }
 
   #onCompacted(index: number): void {
-    const { raft } = this.#group;
+    const { raft } = this.#replica;
     raft.onCompacted(index);
-    this.#options.logger.debug('compacted the log', { node: this.#options.id, firstIndex: index + 1 });
+    this.#options.logger.debug('compacted the log', { node: this.#options.nodeId, firstIndex: index + 1 });
   }
 }

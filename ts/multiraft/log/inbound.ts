@@ -40,15 +40,15 @@ export interface LogEnd {
 export class InboundAppends {
   readonly slab: Slab;
   readonly #log: LogStore;
-  readonly #stage: StagingArea;
+  readonly #stagingArea: StagingArea;
   readonly #build: BuildInfo;
   /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
-  #inspected = EMPTY;
+  #recordInfo = EMPTY;
 
-  constructor(log: LogStore, stage: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
+  constructor(log: LogStore, stagingArea: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
     this.slab = new Slab(bufferPool);
     this.#log = log;
-    this.#stage = stage;
+    this.#stagingArea = stagingArea;
     this.#build = build;
   }
 
@@ -71,20 +71,22 @@ export class InboundAppends {
     const count = message.last - message.index;
     if (count > (end - start) / RECORD_HEADER_BYTES)
       throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
-    if (this.#inspected.length < count * RECORD_INFO_LENGTH)
-      this.#inspected = new Float64Array(2 * count * RECORD_INFO_LENGTH);
+    if (this.#recordInfo.length < count * RECORD_INFO_LENGTH)
+      this.#recordInfo = new Float64Array(2 * count * RECORD_INFO_LENGTH);
     const offset = this.slab.allocate(end - start);
     this.slab.bytes.set(tail.subarray(start, end), offset);
     const validCount = this.#log.inspectRecords(
       this.slab.bytes,
       offset,
       this.slab.used,
-      this.#inspected.subarray(0, count * RECORD_INFO_LENGTH),
+      this.#recordInfo.subarray(0, count * RECORD_INFO_LENGTH),
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index, logTerm } = message;
     const prevRecord =
-      index === logEnd.index && logTerm === logEnd.term ? logEnd : this.#stage.find({ index, term: logTerm, bytes: 0 });
+      index === logEnd.index && logTerm === logEnd.term
+        ? logEnd
+        : this.#stagingArea.find({ index, term: logTerm, bytes: 0 });
     let lowerBound: LogEnd = {
       index,
       term: logTerm,
@@ -101,7 +103,16 @@ export class InboundAppends {
         kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
       entries.push(entry);
       const end = position + bytes;
-      this.#stage.add({ entry, slab: this.slab, start: position, end, kind, time, nextRevision, from: message.from });
+      this.#stagingArea.add({
+        entry,
+        slab: this.slab,
+        start: position,
+        end,
+        kind,
+        time,
+        nextRevision,
+        from: message.from,
+      });
       position = end;
       lowerBound = record;
       upperBound = record;
@@ -115,12 +126,12 @@ export class InboundAppends {
    */
   #validateRecord(
     i: number,
-    group: number,
-    term: number,
+    groupId: number,
+    leaderTerm: number,
     lowerBound: LogEnd,
     upperBound: LogEnd,
   ): LogEnd & { kind: number; bytes: number } {
-    const field = (fieldOffset: number): number => this.#inspected[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
+    const field = (fieldOffset: number): number => this.#recordInfo[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
     const record = {
       index: field(RECORD_INFO.index),
       term: field(RECORD_INFO.term),
@@ -130,11 +141,11 @@ export class InboundAppends {
       bytes: field(RECORD_INFO.bytes),
     };
     const label = `record ${record.index} of term ${record.term}`;
-    if (field(RECORD_INFO.group) !== group)
-      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${group}`);
+    if (field(RECORD_INFO.group) !== groupId)
+      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${groupId}`);
     if (record.index !== lowerBound.index + 1) throw malformed(`${label} does not follow index ${lowerBound.index}`);
-    if (record.term < lowerBound.term || record.term > term)
-      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${term}`);
+    if (record.term < lowerBound.term || record.term > leaderTerm)
+      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${leaderTerm}`);
     if (!KINDS.has(record.kind))
       throw malformed(`${label} has kind ${record.kind}, which this version of eraft does not support`);
     const { time, nextRevision } = upperBound;

@@ -14,7 +14,7 @@ import { recordBytes } from './staging.js';
 
 /** The parts of a replica that `LeaderEntries` uses. */
 interface LeaderEntriesDeps {
-  readonly id: number;
+  readonly groupId: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly proposals: Proposals<unknown>;
@@ -26,14 +26,14 @@ interface LeaderEntriesDeps {
  * splits, which move the upper part of the group's key range to a new child group.
  */
 export class LeaderEntries {
-  readonly #group: LeaderEntriesDeps;
+  readonly #replica: LeaderEntriesDeps;
   readonly #logTail: LogTail;
   readonly #confEntries: ConfEntries;
   readonly #membership: GroupMembers;
   #noopEntry: Entry = { index: 0, term: 0, bytes: 0 };
 
-  constructor(group: LeaderEntriesDeps, logTail: LogTail, confEntries: ConfEntries, membership: GroupMembers) {
-    this.#group = group;
+  constructor(replica: LeaderEntriesDeps, logTail: LogTail, confEntries: ConfEntries, membership: GroupMembers) {
+    this.#replica = replica;
     this.#logTail = logTail;
     this.#confEntries = confEntries;
     this.#membership = membership;
@@ -52,13 +52,13 @@ export class LeaderEntries {
     this.#logTail.seal(
       noopEntry,
       RECORD_KINDS.noop,
-      this.#group.proposals.internalRecord(this.#membership.noopPayload),
+      this.#replica.proposals.internalRecord(this.#membership.noopPayload),
     );
   }
 
   /** Proposes the next configuration, if one is needed. Only one can be uncommitted at a time. */
   proposeConf(): void {
-    const { raft, proposals } = this.#group;
+    const { raft, proposals } = this.#replica;
     const next = this.#confEntries.nextProposal(raft, this.#mayReconfigure());
     if (next === null) return;
     const record = proposals.internalRecord(next.payload);
@@ -70,14 +70,14 @@ export class LeaderEntries {
 
   /** Returns the reason why the group cannot split now, or an empty string if it can. */
   splitBlocker(): string {
-    return this.#mayReconfigure() ? this.#confEntries.splitBlocker(this.#group.raft) : 'another split is in progress';
+    return this.#mayReconfigure() ? this.#confEntries.splitBlocker(this.#replica.raft) : 'another split is in progress';
   }
 
   /** Returns an empty string if the split was appended to the log, or otherwise the reason why it has to wait. */
-  proposeSplit(key: Uint8Array, id: number, origin: ShardOrigin): string {
-    const { raft, proposals, splits } = this.#group;
-    const conf = encodeGroupConf(childConf(this.#membership.conf, this.#group.id, origin));
-    const record = proposals.internalRecord(encodeSplit({ group: id, key, conf }));
+  proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string {
+    const { raft, proposals, splits } = this.#replica;
+    const conf = encodeGroupConf(childConf(this.#membership.conf, this.#replica.groupId, origin));
+    const record = proposals.internalRecord(encodeSplit({ group: childGroupId, key, conf }));
     const proposed = raft.propose(sizeOf(record));
     if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';
     this.#seal(proposed.index, RECORD_KINDS.split, record);
@@ -89,13 +89,13 @@ export class LeaderEntries {
    * Returns whether no split is in progress. A leader knows all splits in its log only after applying its no-op entry.
    */
   #mayReconfigure(): boolean {
-    const { applier, splits } = this.#group;
+    const { applier, splits } = this.#replica;
     return applier.applied >= this.#noopEntry.index && splits.isComplete(applier.applied);
   }
 
   /** Completes the header of a proposed entry's record, and keeps the record for the WAL write. */
   #seal(index: number, kind: number, record: PendingRecord<unknown>): void {
-    this.#logTail.seal({ index, term: this.#group.raft.term, bytes: sizeOf(record) }, kind, record);
+    this.#logTail.seal({ index, term: this.#replica.raft.term, bytes: sizeOf(record) }, kind, record);
   }
 }
 

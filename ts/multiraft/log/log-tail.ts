@@ -15,16 +15,16 @@ const FIRST_REVISION = 1;
  * revision, a number that increases with each command.
  */
 export class LogTail {
-  readonly stage = new StagingArea();
+  readonly stagingArea = new StagingArea();
   readonly #log: LogStore;
-  readonly #group: number;
+  readonly #groupId: number;
   readonly #clock: LogClock;
   #end: LogEnd;
   #revisionFloor = 0;
 
   constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
     this.#log = log;
-    this.#group = group;
+    this.#groupId = group;
     this.#clock = new LogClock(clock);
     // An empty log reports revision 0, which is reserved elsewhere for "no such key" and "no session".
     this.#end = { index: lastIndex, term, time: lastTime, nextRevision: Math.max(FIRST_REVISION, nextRevision) };
@@ -54,33 +54,33 @@ export class LogTail {
   }
 
   /** Writes the record's header and stages the record. It becomes the end of the log, because a leader only appends. */
-  seal(entry: Entry, kind: number, { slab, start, end, commands }: Omit<PendingRecord<unknown>, 'waiters'>): void {
+  seal(entry: Entry, kind: number, { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>): void {
     const { index, term } = entry;
     const time = this.#clock.next(this.#end.time);
     const skipped = Math.min(Math.max(0, this.#revisionFloor + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
     const firstRevision = this.#end.nextRevision + skipped;
     this.#revisionFloor = 0;
-    const group = this.#group;
+    const groupId = this.#groupId;
     const sealedEnd = this.#log.sealRecord(
       slab.bytes,
       start,
       end,
       kind,
-      group,
+      groupId,
       index,
       term,
       time,
       firstRevision,
-      commands,
+      commandCount,
     );
-    const nextRevision = firstRevision + commands;
-    this.stage.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
+    const nextRevision = firstRevision + commandCount;
+    this.stagingArea.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
     this.#end = { index, term, time, nextRevision };
   }
 
   /** Returns the record that was received or created for `entry` in this turn. */
   find(entry: Entry): StagedRecord {
-    const staged = this.stage.find(entry);
+    const staged = this.stagingArea.find(entry);
     if (staged === undefined) throw new Error(`no record is staged for entry ${entry.index} of term ${entry.term}`);
     return staged;
   }

@@ -13,7 +13,7 @@ export interface PendingRecord<Waiter> {
   readonly slab: Slab;
   readonly start: number;
   end: number;
-  commands: number;
+  commandCount: number;
   readonly waiters: Waiter[];
 }
 
@@ -47,13 +47,19 @@ export class Proposals<Waiter> {
   }
 
   /** Adds the verified batch `bytes[start, end)`. */
-  add(bytes: Uint8Array, start: number, end: number, commands: number, waiter: Waiter): void {
+  add(bytes: Uint8Array, start: number, end: number, commandCount: number, waiter: Waiter): void {
     const length = end - start;
     const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
     let record = this.#records.at(-1);
     if (record === undefined || record.end - record.start + paddedLength > LIMITS.entryBytesMax) {
       const offset = this.#activeSlab.allocate(RECORD_HEADER_BYTES);
-      record = { slab: this.#activeSlab, start: offset, end: offset + RECORD_HEADER_BYTES, commands: 0, waiters: [] };
+      record = {
+        slab: this.#activeSlab,
+        start: offset,
+        end: offset + RECORD_HEADER_BYTES,
+        commandCount: 0,
+        waiters: [],
+      };
       this.#records.push(record);
     }
     const offset = this.#activeSlab.allocate(paddedLength);
@@ -63,7 +69,7 @@ export class Proposals<Waiter> {
     slab.set(bytes.subarray(start, end), offset + BATCH_PREFIX_BYTES);
     for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slab[i] = 0;
     record.end = offset + paddedLength;
-    record.commands += commands;
+    record.commandCount += commandCount;
     record.waiters.push(waiter);
   }
 
@@ -72,7 +78,7 @@ export class Proposals<Waiter> {
     const { length } = payload;
     const start = this.#internalSlab.allocate(recordBytes(length));
     this.#internalSlab.bytes.set(payload, start + RECORD_HEADER_BYTES);
-    return { slab: this.#internalSlab, start, end: start + RECORD_HEADER_BYTES + length, commands: 0, waiters: [] };
+    return { slab: this.#internalSlab, start, end: start + RECORD_HEADER_BYTES + length, commandCount: 0, waiters: [] };
   }
 
   /**

@@ -17,13 +17,13 @@ export interface RetentionInput {
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
-  readonly flushed: number;
+  readonly flushedIndex: number;
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   readonly retainAfterIndex: number;
   /** The factor by which the log may exceed its limits for those followers. */
   readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
-  readonly requested: boolean;
+  readonly isRequested: boolean;
 }
 
 /**
@@ -43,26 +43,30 @@ export function compactionIndex({
   raft,
   total,
   limits,
-  flushed,
+  flushedIndex,
   retainAfterIndex,
   logLimitFactor,
-  requested,
+  isRequested,
 }: RetentionInput): number {
   const { compactionLimit, lastIndex, logBytes } = raft;
   const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
   const entries = lastIndex - raft.firstIndex + 1;
   let target = compactionLimit;
-  if (requested || exceedsLogLimits(total.bytes, total.entries, limits)) {
+  if (isRequested || exceedsLogLimits(total.bytes, total.entries, limits)) {
     // Keep at most half of the limit, so that the next compaction is not due immediately.
     const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
-    const byEntries =
+    const entryLimitTarget =
       maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
-    target = Math.max(target, raft.suffixStart(groupShare(bytes, logBytes, total.bytes, total.groupCount)), byEntries);
+    target = Math.max(
+      target,
+      raft.suffixStart(groupShare(bytes, logBytes, total.bytes, total.groupCount)),
+      entryLimitTarget,
+    );
   }
   const exceedsExtendedLimit =
     exceeds(total.bytes, logLimitFactor * maxLogBytes) || exceeds(total.entries, logLimitFactor * maxLogEntries);
   if (!exceedsExtendedLimit) target = Math.min(target, retainAfterIndex);
-  return Math.min(target, flushed);
+  return Math.min(target, flushedIndex);
 }
 
 /**

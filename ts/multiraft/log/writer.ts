@@ -14,7 +14,7 @@ const NO_HARD_STATE = new Float64Array(4);
 export class LogWriter {
   /** The WAL sequence number of the last write. */
   lastWalSeq = 0;
-  readonly #group: number;
+  readonly #groupId: number;
   readonly #log: LogStore;
   readonly #logTail: LogTail;
   readonly #confEntries: ConfEntries;
@@ -22,8 +22,8 @@ export class LogWriter {
   /** Group id, term, vote and commit index, in the layout that the storage engine expects. */
   readonly #hardState = new Float64Array(4);
 
-  constructor(group: number, log: LogStore, logTail: LogTail, confEntries: ConfEntries, splits: SplitTracker) {
-    this.#group = group;
+  constructor(groupId: number, log: LogStore, logTail: LogTail, confEntries: ConfEntries, splits: SplitTracker) {
+    this.#groupId = groupId;
     this.#log = log;
     this.#logTail = logTail;
     this.#confEntries = confEntries;
@@ -37,7 +37,7 @@ export class LogWriter {
   submit({ persist, hardState, append }: Ready): boolean {
     if (persist === null) return true;
     const records = append.map((entry) => this.#logTail.find(entry));
-    if (hardState !== null) this.#hardState.set([this.#group, hardState.term, hardState.vote, hardState.commit]);
+    if (hardState !== null) this.#hardState.set([this.#groupId, hardState.term, hardState.vote, hardState.commit]);
     const range = contiguous(records);
     try {
       const hardStates = hardState === null ? NO_HARD_STATE : this.#hardState;

@@ -25,7 +25,7 @@ import { MembershipWarnings } from './warnings.js';
 const BOOTSTRAP_WAIT_MS = 4_000;
 
 export interface AdmissionOptions {
-  readonly id: ReplicaId;
+  readonly nodeId: ReplicaId;
   readonly metaGroupId: number;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
@@ -75,7 +75,7 @@ export class Admission {
   readonly #warnings: MembershipWarnings;
   #duplicateNodeWarning = '';
   #replacesFormerMember = false;
-  readonly #changeLog: MembershipChangeLogger;
+  readonly #changeLogger: MembershipChangeLogger;
 
   constructor(
     options: AdmissionOptions,
@@ -89,27 +89,27 @@ export class Admission {
     this.clientAddress = options.clientAddress;
     this.#startedAt = options.clock.now();
     this.peerTable = new PeerTable(options.clock);
-    this.#warnings = new MembershipWarnings(options.id, options.logger);
-    const { id, initialCluster, joined, storage, build } = options;
+    this.#warnings = new MembershipWarnings(options.nodeId, options.logger);
+    const { nodeId, initialCluster, joined, storage, build } = options;
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
     const { uid, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
-      ...{ id, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
+      ...{ id: nodeId, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
       ...{ initialNodeIds: [...initialCluster.keys()], addresses: initialCluster },
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
     this.membership.clusterId = storage.stateMachine.clusterId(options.metaGroupId);
     this.#persistence = new MembershipPersistence({ ...options, membership: this.membership });
-    this.#changeLog = new MembershipChangeLogger(this.membership, options.logger);
+    this.#changeLogger = new MembershipChangeLogger(this.membership, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
         event: 'log-damaged',
-        node: id,
+        node: nodeId,
         location: recovered.damaged.description,
       });
-    this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(id, this.membership.knownMembers));
+    this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
   }
 
   /** True if this node may vote, acknowledge entries and lead. */
@@ -142,7 +142,7 @@ export class Admission {
 
   /** True if most of the other members refuse this node as a non-member. */
   get #isRejectedByPeers(): boolean {
-    const others = this.membership.ids.filter((peer) => peer !== this.#options.id);
+    const others = this.membership.ids.filter((peer) => peer !== this.#options.nodeId);
     return 2 * others.filter((peer) => this.peerTable.isRejectedBy(peer)).length > others.length;
   }
 
@@ -168,7 +168,7 @@ export class Admission {
     if (membership.clusterId !== '') return;
     membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
     if (membership.clusterId === '') return;
-    this.#options.logger.info('learned the cluster id', { node: this.#options.id, cluster: membership.clusterId });
+    this.#options.logger.info('learned the cluster id', { node: this.#options.nodeId, cluster: membership.clusterId });
     this.#options.network.announce();
   }
 
@@ -192,7 +192,7 @@ export class Admission {
   /** Connects the network to the current members only, and disconnects peers that are too old for the feature level. */
   syncPeers(): void {
     const { membership } = this;
-    const membersChanged = this.#changeLog.logChanges();
+    const membersChanged = this.#changeLogger.logChanges();
     for (const id of this.peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
     const peers = new Map(membership.ids.map((id) => [id, membership.addressesOf(id)]));
     peers.delete(membership.id);
@@ -250,13 +250,13 @@ export class Admission {
    * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
    */
   get #mayReplaceFormerMember(): boolean {
-    const { id, initialCluster } = this.#options;
+    const { nodeId, initialCluster } = this.#options;
     const { state: membershipState, isInitialCluster } = this.membership;
     return (
       membershipState === 'uninitialized' &&
       isInitialCluster &&
       initialCluster.size === 1 &&
-      initialCluster.get(id) !== ''
+      initialCluster.get(nodeId) !== ''
     );
   }
 
@@ -278,7 +278,7 @@ export class Admission {
     if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
       return;
     this.membership.admit();
-    this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.id });
+    this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
     this.#options.network.announce();
     this.#options.onMembershipStateChange();
   }
@@ -294,7 +294,7 @@ export class Admission {
    */
   advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
     const { repair } = this;
-    const { storage, logger, id, metaGroupId, network } = this.#options;
+    const { storage, logger, nodeId, metaGroupId, network } = this.#options;
     if (
       repair.phase === 'persisting' &&
       isPersisted &&
@@ -305,26 +305,26 @@ export class Admission {
     if (repair.phase === 'intact') {
       this.#incarnations.markAllRecovered();
       storage.setRepaired(metaGroupId);
-      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: id });
+      logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
-    } else logger.info('log repair is in progress', { node: id, phase: repair.phase });
+    } else logger.info('log repair is in progress', { node: nodeId, phase: repair.phase });
     return true;
   }
 
   /** Builds this node's hello for peer `to`. */
   hello(to: ReplicaId): PeerHello {
-    const { id, storage, labels, initialCluster } = this.#options;
+    const { nodeId, storage, labels, initialCluster } = this.#options;
     return {
       ...toBuildInfo(this.#options.build),
       ...this.#options.knownMembers(),
       bootstrapId: storage.identity.bootstrapId,
       cluster: this.membership.clusterId,
-      node: id,
+      node: nodeId,
       uid: this.membership.uid,
       to,
       clientAddress: this.clientAddress,
       labels,
-      peerAddress: initialCluster.get(id) ?? '',
+      peerAddress: initialCluster.get(nodeId) ?? '',
       isUninitialized: this.membership.state !== 'member',
       knownUid: this.membership.durableUidOf(to),
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
@@ -341,7 +341,7 @@ export class Admission {
    * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
    */
   validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
-    const { id, storage } = this.#options;
+    const { nodeId, storage } = this.#options;
     const { uid, clusterId, highestNodeId } = this.membership;
     // Check this regardless of the node id that the peer expects: a wiped node that had joined has also lost its id.
     if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.bootstrapId)
@@ -349,11 +349,7 @@ export class Admission {
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
     const { bootstrapId } = storage.identity;
     const level = this.#options.level();
-    return validateHello(
-      { bootstrapId, clusterId, nodeId: id, uid, highestNodeId, level, memberUid },
-      peerHello,
-      dialled,
-    );
+    return validateHello({ bootstrapId, clusterId, nodeId, uid, highestNodeId, level, memberUid }, peerHello, dialled);
   }
 
   onHello(hello: PeerHello): void {
@@ -385,14 +381,14 @@ export class Admission {
    */
   #suspectDataLoss(reason: string): void {
     if (!this.repair.suspectDataLoss(reason)) return;
-    const { storage, logger, network, onMembershipStateChange, onDataLossSuspected, id } = this.#options;
+    const { storage, logger, network, onMembershipStateChange, onDataLossSuspected, nodeId } = this.#options;
     storage.incarnations.setRollbackSuspected(reason);
     onDataLossSuspected();
     logger.error(
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
         event: 'data-loss-suspected',
-        node: id,
+        node: nodeId,
         reason,
       },
     );
@@ -408,7 +404,7 @@ export class Admission {
     this.#updateDuplicateNodeState();
     if (peerError === null) return;
     const { source, code, subjectNode, reason } = peerError;
-    const logFields = { node: this.#options.id, peer: id, code, reason };
+    const logFields = { node: this.#options.nodeId, peer: id, code, reason };
     if (source === 'network') {
       this.#options.logger.info('a peer is unreachable', logFields);
       return;
@@ -416,7 +412,7 @@ export class Admission {
     this.#options.logger.error(source === 'local' ? 'refused a peer' : 'a peer refused this node', logFields);
     if (
       code !== 'ERAFT_IDENTITY_MISMATCH' ||
-      subjectNode !== this.#options.id ||
+      subjectNode !== this.#options.nodeId ||
       this.membership.state !== 'uninitialized'
     )
       return;

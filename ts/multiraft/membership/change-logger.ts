@@ -19,18 +19,18 @@ export class MembershipChangeLogger {
   /** Returns whether the members have changed since the last call. */
   logChanges(): boolean {
     const { id: node, description, conf } = this.#membership;
-    const { number, since } = conf.level;
+    const { number: levelNumber, since: sinceVersion } = conf.level;
     const membersChanged = description !== '' && description !== this.#loggedMembers;
     if (membersChanged) {
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
       this.#logger.info(`cluster members: ${description}`, { node, voters });
     }
-    if (number > this.#loggedLevel) {
-      const message = `feature level ${number} is now active; eraft versions before ${since} are refused`;
-      this.#logger.info(message, { node, featureLevel: number });
+    if (levelNumber > this.#loggedLevel) {
+      const message = `feature level ${levelNumber} is now active; eraft versions before ${sinceVersion} are refused`;
+      this.#logger.info(message, { node, featureLevel: levelNumber });
     }
     if (membersChanged) this.#loggedMembers = description;
-    this.#loggedLevel = number;
+    this.#loggedLevel = levelNumber;
     return membersChanged;
   }
 }

@@ -204,11 +204,11 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   const replicaByNode = new Map(nodes.map((node) => [node, replicaOnNode(conf, node)]));
   const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
   if (missing.length > 0) {
-    const count = ordinalOf(conf.nextId);
+    const ordinal = ordinalOf(conf.nextId);
     const learners = missing.map(
-      (node) => [makeReplicaId(node, count), { uid: null, role: ROLE.learner, address: '' }] as const,
+      (node) => [makeReplicaId(node, ordinal), { uid: null, role: ROLE.learner, address: '' }] as const,
     );
-    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, count + 1) };
+    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, ordinal + 1) };
   }
   const replicas = [...replicaByNode.values()];
   if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
@@ -222,9 +222,9 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   return { ...conf, members: new Map(members), voters: replicas.length };
 }
 
-function applySplitLimits(conf: GroupConf, chosen: Partial<SplitLimits>): GroupConf {
+function applySplitLimits(conf: GroupConf, requested: Partial<SplitLimits>): GroupConf {
   const { size, load } = conf.splitLimits ?? {};
-  const splitLimits = { ...conf.splitLimits, ...pickSplitLimits(chosen) };
+  const splitLimits = { ...conf.splitLimits, ...pickSplitLimits(requested) };
   return splitLimits.size === size && splitLimits.load === load ? conf : { ...conf, splitLimits };
 }
 
@@ -243,9 +243,9 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
-  const neverSeen = members.find(([, member]) => member.uid === null);
-  if (neverSeen !== undefined) {
-    const reason = `node ${neverSeen[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverSeen[0]})`;
+  const neverStarted = members.find(([, member]) => member.uid === null);
+  if (neverStarted !== undefined) {
+    const reason = `node ${neverStarted[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverStarted[0]})`;
     throw new EraftError('ERAFT_UNAVAILABLE', `no node can join yet: ${reason}`);
   }
   // A disconnected learner at the same address has lost its disk, or the disk is not mounted, so the joining node
@@ -304,22 +304,22 @@ function applyRemove(conf: GroupConf, id: ReplicaId, view: MemberView): GroupCon
 
 function applyReplace(conf: GroupConf, id: ReplicaId, replacementId: ReplicaId, view: MemberView): GroupConf | null {
   if (id === replacementId) throw new EraftError('ERAFT_BAD_REQUEST', `node ${id} cannot replace itself`);
-  const joiningNode = conf.members.get(replacementId);
-  if (joiningNode === undefined) {
+  const replacement = conf.members.get(replacementId);
+  if (replacement === undefined) {
     throw new EraftError(
       'ERAFT_BAD_REQUEST',
       `node ${replacementId} is not a member of this cluster; start it with --join first`,
     );
   }
   if (isAlreadyRemoved(conf, id)) return conf;
-  const old = conf.members.get(id);
+  const oldMember = conf.members.get(id);
   const problem = view.isConnected(id)
-    ? checkReplaceArguments(id, old?.role, replacementId, joiningNode.role, view)
+    ? checkReplaceArguments(id, oldMember?.role, replacementId, replacement.role, view)
     : '';
   if (problem !== '') throw new EraftError('ERAFT_BAD_REQUEST', `nothing was changed, because node ${problem}`);
-  if (old?.role !== ROLE.voter || joiningNode.role === ROLE.voter) return applyRemove(conf, id, view);
+  if (oldMember?.role !== ROLE.voter || replacement.role === ROLE.voter) return applyRemove(conf, id, view);
   if (!view.isCaughtUp(replacementId)) return null;
-  const members = new Map(conf.members).set(replacementId, { ...joiningNode, role: ROLE.voter });
+  const members = new Map(conf.members).set(replacementId, { ...replacement, role: ROLE.voter });
   members.delete(id);
   return withChangedMembers(conf, members);
 }
@@ -332,12 +332,12 @@ function checkReplaceArguments(
   id: ReplicaId,
   role = 0,
   replacementId: ReplicaId,
-  newRole: number,
+  replacementRole: number,
   view: MemberView,
 ): string {
   const advice = `Name the node to remove first: eraft node replace ${replacementId} ${id}`;
   if (role === ROLE.learner) return `${id} has joined but is not a voter yet. ${advice}`;
-  if (newRole === ROLE.learner) return ''; // a disconnected learner may have only just joined
+  if (replacementRole === ROLE.learner) return ''; // a disconnected learner may have only just joined
   if (!view.isConnected(replacementId)) return `${id} is running and node ${replacementId} is not. ${advice}`;
   return `${replacementId} is already a voter. To remove node ${id}, run: eraft node remove ${id}`;
 }
@@ -348,13 +348,13 @@ function checkReplaceArguments(
  * least once.
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
-  const neverSeen = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);
-  const [first] = neverSeen.filter((id) => members.has(id));
+  const neverStarted = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);
+  const [first] = neverStarted.filter((id) => members.has(id));
   if (first !== undefined) {
-    const others = `nodes ${neverSeen.join(' and ')} have never run, so none of them can be removed first`;
-    const isDeadlocked = neverSeen.some((id) => !members.has(id));
+    const explanation = `nodes ${neverStarted.join(' and ')} have never run, so none of them can be removed first`;
+    const isDeadlocked = neverStarted.some((id) => !members.has(id));
     const reason = isDeadlocked
-      ? `${others}: start all but one of them, at least briefly, and then remove them`
+      ? `${explanation}: start all but one of them, at least briefly, and then remove them`
       : `node ${first} has never run: start it, or remove it first`;
     throw new EraftError('ERAFT_UNAVAILABLE', reason);
   }

@@ -37,7 +37,7 @@ interface ConfProposal {
  */
 export class ConfEntries {
   readonly #options: ConfEntriesOptions;
-  readonly #view: MemberView;
+  readonly #memberView: MemberView;
   /** Configurations that are in the log but not adopted yet. */
   #pending: { readonly index: number; readonly conf: GroupConf }[];
   /** The leader's no-op entry or last configuration entry. It must commit before another configuration is proposed. */
@@ -50,7 +50,7 @@ export class ConfEntries {
   ) {
     this.#options = options;
     const { membership, isConnected } = options;
-    this.#view = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
+    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
     this.#pending = recovered.filter(({ index }) => index > options.membership.index);
   }
@@ -99,7 +99,7 @@ export class ConfEntries {
       this.#pending.shift();
       const { membership, changes, onConfCommitted } = this.#options;
       onConfCommitted(membership.adopt(first.conf, first.index));
-      changes.completeCommitted(membership.conf, this.#view);
+      changes.completeCommitted(membership.conf, this.#memberView);
     }
   }
 
@@ -123,7 +123,7 @@ export class ConfEntries {
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
     // Publishing comes first, because no node can join until the directory ids of the initial cluster are recorded.
-    const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#view, mayBegin);
+    const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
     if (wanted === null) return null;
     const configuration = raft.beginConfChange(confStateOf(wanted));
     // A string is the reason why the Raft core cannot start the change yet.

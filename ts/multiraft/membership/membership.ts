@@ -108,8 +108,8 @@ export class Membership {
     this.#addresses = init.addresses;
     this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
-    const begun = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
-    this.#conf = init.savedConf === undefined ? begun : decodeGroupConf(init.savedConf);
+    const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
+    this.#conf = init.savedConf === undefined ? startingConf : decodeGroupConf(init.savedConf);
     this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
     this.#state = init.isUninitialized ? 'uninitialized' : 'member';
     this.#updateOwnState();
@@ -211,7 +211,7 @@ export class Membership {
   /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
   get mayBeAdmitted(): boolean {
     const awaitsAdmission =
-      this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#isReplaced);
+      this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#hasIdentityMismatch);
     const isKnown = this.isInitialCluster
       ? this.#confirmations.size >= this.requiredConfirmations
       : this.durableUidOf(this.id) === this.uid;
@@ -340,11 +340,11 @@ export class Membership {
   #updateOwnState(): void {
     const { members, nextId } = this.#conf;
     if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
-    else if (this.#isReplaced) this.#state = 'identityMismatch';
+    else if (this.#hasIdentityMismatch) this.#state = 'identityMismatch';
   }
 
   /** True if the configuration has a different uid for this node, or does not list it. */
-  get #isReplaced(): boolean {
+  get #hasIdentityMismatch(): boolean {
     const own = this.#conf.members.get(this.id);
     return own === undefined || (own.uid !== null && own.uid !== this.uid);
   }

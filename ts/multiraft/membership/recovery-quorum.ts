@@ -23,15 +23,15 @@ export interface KnownMembers {
  * peers have yet to respond. A peer responds with its hello, the handshake message of a connection.
  */
 export class RecoveryQuorum {
-  readonly #id: ReplicaId;
+  readonly #nodeId: ReplicaId;
   readonly #terms = new Map<ReplicaId, number>();
   readonly #members = new Set<ReplicaId>();
   readonly #removed = new Set<ReplicaId>();
   readonly #requiredCount: number;
   #isInitialCluster = true;
 
-  constructor(id: ReplicaId, localView: KnownMembers) {
-    this.#id = id;
+  constructor(nodeId: ReplicaId, localView: KnownMembers) {
+    this.#nodeId = nodeId;
     // Enough peers to intersect every quorum that included this node.
     this.#requiredCount = localView.members.length - Math.floor(localView.members.length / 2);
     this.#mergeMembers(localView);
@@ -76,7 +76,7 @@ export class RecoveryQuorum {
   }
 
   get #missing(): readonly ReplicaId[] {
-    const others = [...this.#members].filter((id) => id !== this.#id && !this.#removed.has(id));
+    const others = [...this.#members].filter((id) => id !== this.#nodeId && !this.#removed.has(id));
     return others.filter((id) => !this.#terms.has(id)).sort((a, b) => a - b);
   }
 }

@@ -17,13 +17,13 @@ interface ClusterView {
  * Warnings for the operator about a node's membership. They are logged once, and shown in the status while they apply.
  */
 export class MembershipWarnings {
-  readonly #id: ReplicaId;
+  readonly #nodeId: ReplicaId;
   readonly #logger: Logger;
   #exclusionWarning = '';
   #listenWarning = '';
 
-  constructor(id: ReplicaId, logger: Logger) {
-    this.#id = id;
+  constructor(nodeId: ReplicaId, logger: Logger) {
+    this.#nodeId = nodeId;
     this.#logger = logger;
   }
 
@@ -43,7 +43,7 @@ export class MembershipWarnings {
 
   #repairWarning({ membership, repair: { problem } }: ClusterView): string {
     const { voters, learners } = confStateOf(membership.conf);
-    if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#id)) return problem;
+    if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
     const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
     return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
   }
@@ -51,14 +51,14 @@ export class MembershipWarnings {
   /** The warning for a node that was removed while it was disconnected, and learns so only from its peers' refusals. */
   get rejectedByPeersWarning(): string {
     return (
-      `peers report that node ${this.#id} is not a member of their cluster. If it was removed ` +
+      `peers report that node ${this.#nodeId} is not a member of their cluster. If it was removed ` +
       '(check with eraft node list), stop it and delete its data directory'
     );
   }
 
   onRemoved(): void {
     this.#exclusionWarning =
-      `node ${this.#id} was removed from the cluster and no longer participates: stop it and delete its data directory. ` +
+      `node ${this.#nodeId} was removed from the cluster and no longer participates: stop it and delete its data directory. ` +
       'To add this machine again, start it with an empty data directory and --join';
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
@@ -66,7 +66,7 @@ export class MembershipWarnings {
   /** Called when the cluster has recorded another id than `uid` for this node's data directory. */
   onIdentityMismatch(reason: string, uid: Uid): void {
     this.#exclusionWarning =
-      `node ${this.#id} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
+      `node ${this.#nodeId} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
       'restore the original directory, or join as a new node (--join)';
     this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_IDENTITY_MISMATCH', uid });
   }
@@ -74,8 +74,8 @@ export class MembershipWarnings {
   /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
   onListenStatus(problem: string): void {
     this.#listenWarning = problem === '' ? '' : `${problem}. Retrying every second; until then, peers cannot connect`;
-    if (problem === '') this.#logger.info('now listening for peers', { node: this.#id });
-    else this.#logger.warn(problem, { node: this.#id });
+    if (problem === '') this.#logger.info('now listening for peers', { node: this.#nodeId });
+    else this.#logger.warn(problem, { node: this.#nodeId });
   }
 }
 

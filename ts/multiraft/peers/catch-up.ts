@@ -16,7 +16,7 @@ export class LaggingFollowers {
   }
 
   /** Returns the count for the node that hosts the replica, and at least 1. */
-  readonly laggingGroupCount = (replica: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replica)) ?? 1;
+  readonly laggingGroupCount = (replicaId: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replicaId)) ?? 1;
 
   /** Called on each tick, and when a peer reconnects. */
   recount(activeReplicas: Iterable<{ readonly raft: RaftNode }>): void {

@@ -28,17 +28,17 @@ export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
 export class PeerEvents<Waiter> implements NetworkHandler {
   readonly multiRaft: MultiRaft<Waiter>;
   readonly #options: PeerEventsOptions<Waiter>;
-  readonly #messages: Inbox<Waiter>;
+  readonly #inbox: Inbox<Waiter>;
 
   constructor(multiRaft: MultiRaft<Waiter>, options: PeerEventsOptions<Waiter>) {
     this.multiRaft = multiRaft;
     this.#options = options;
-    const { id, scheduler, metaReplica, admission, scheduleQuietly, fail } = options;
+    const { nodeId, scheduler, metaReplica, admission, scheduleQuietly, fail } = options;
     const { lifecycle, quiescence } = scheduler;
-    this.#messages = new Inbox({
-      id,
-      find: (group) => scheduler.find(group),
-      onUnknownReplica: (from, group, message) => lifecycle.onUnknownReplica(from, group, message),
+    this.#inbox = new Inbox({
+      nodeId,
+      find: (groupId) => scheduler.find(groupId),
+      onUnknownReplica: (from, groupId, message) => lifecycle.onUnknownReplica(from, groupId, message),
       acceptsSender: (replica, message) => lifecycle.acceptsSender(replica, message),
       isParticipating: () => admission.isParticipating,
       onMessage: (replica, message) => {
@@ -73,7 +73,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   }
 
   onConnected(node: number, connected: boolean): void {
-    const { id: localNodeId, admission, scheduler, service, logger } = this.#options;
+    const { nodeId: localNodeId, admission, scheduler, service, logger } = this.#options;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
     // Must come first: a replica forgets its leader when it is notified of the disconnection.
     scheduler.quiescence.onConnectionChange(node);
@@ -110,7 +110,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     if (this.multiRaft.isStopped) return;
     scheduler.quiescence.markAlive(from);
     try {
-      if (kind === PEER_FRAME.raft) this.#messages.onFrame(from, head, tail);
+      if (kind === PEER_FRAME.raft) this.#inbox.onFrame(from, head, tail);
       else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);

@@ -6,10 +6,10 @@ import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
 export interface InboxOptions<Waiter> {
-  readonly id: number;
-  readonly find: (group: number) => Replica<Waiter> | undefined;
+  readonly nodeId: number;
+  readonly find: (groupId: number) => Replica<Waiter> | undefined;
   /** Called with a message for a replica that is not on this node. */
-  readonly onUnknownReplica: (from: number, group: number, message: Message) => void;
+  readonly onUnknownReplica: (from: number, groupId: number, message: Message) => void;
   /** Returns whether the group accepts messages from this message's sender. */
   readonly acceptsSender: (replica: Replica<Waiter>, message: Message) => boolean;
   /** Returns whether this node may vote, acknowledge entries and lead. */
@@ -38,10 +38,10 @@ export class Inbox<Waiter> {
    *   node.
    */
   onFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
-    const { id, find, onUnknownReplica, acceptsSender, isParticipating, onMessage, fail } = this.#options;
+    const { nodeId, find, onUnknownReplica, acceptsSender, isParticipating, onMessage, fail } = this.#options;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
-      if (nodeOf(message.from) !== from || nodeOf(message.to) !== id)
+      if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
         throw malformed(
           `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
         );

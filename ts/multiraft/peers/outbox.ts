@@ -20,7 +20,7 @@ const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
-  readonly id: number;
+  readonly groupId: number;
   /**
    * Returns whether an append that waited for a disk read is still valid in the current term and log epoch. The epoch
    * increases whenever entries in the replica's log are replaced.
@@ -84,7 +84,7 @@ export class Outbox {
       const queue = this.#queueFor(nodeOf(message.to));
       const hasNoEntries = message.type !== 'append' || message.last === message.index;
       const waiting = hasNoEntries || queue.waiting.size === 0 ? undefined : queue.waiting.get(source);
-      if (hasNoEntries) this.#enqueue(queue, source.id, message, null);
+      if (hasNoEntries) this.#enqueue(queue, source.groupId, message, null);
       else if (waiting !== undefined) waiting.push({ append: message, epoch: source.epoch });
       else this.#enqueueAppend(queue, source, message);
     }
@@ -94,7 +94,7 @@ export class Outbox {
   flush(): boolean {
     this.#lastRead = null;
     if (this.#nodesToFlush.size === 0) return false;
-    for (const id of this.#nodesToFlush) this.#send(id, this.#queueFor(id));
+    for (const node of this.#nodesToFlush) this.#send(node, this.#queueFor(node));
     this.#nodesToFlush.clear();
     return true;
   }
@@ -109,9 +109,9 @@ export class Outbox {
   }
 
   #enqueueAppend(queue: PeerQueue, source: AppendSource, append: Append): void {
-    const bytes = this.#readFromMemory(source.id, append.index + 1, append.last);
+    const bytes = this.#readFromMemory(source.groupId, append.index + 1, append.last);
     if (bytes === null) this.#readFromDisk(queue, source, append);
-    else this.#enqueue(queue, source.id, append, bytes, source);
+    else this.#enqueue(queue, source.groupId, append, bytes, source);
   }
 
   /** @param pooled - The pooled buffer that contains `bytes`, if any. */
@@ -156,8 +156,9 @@ export class Outbox {
    * the negated size that it needs.
    */
   #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
-    const last = this.#lastRead;
-    if (last !== null && last.group === group && last.from === from && last.to === to) return last.bytes;
+    const lastRead = this.#lastRead;
+    if (lastRead !== null && lastRead.group === group && lastRead.from === from && lastRead.to === to)
+      return lastRead.bytes;
     for (;;) {
       const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
       if (count === 0) return null;
@@ -203,13 +204,13 @@ export class Outbox {
         else waiting.push(next);
       }
     });
-    this.#log.fetch(source.id, append.index + 1, append.last, LIMITS.peerFrameBytesMax, tag);
+    this.#log.fetch(source.groupId, append.index + 1, append.last, LIMITS.peerFrameBytesMax, tag);
   }
 
   #enqueueCopy(queue: PeerQueue, source: AppendSource, append: Append, borrowed: Uint8Array): void {
     const buffer = borrowed.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
     buffer?.set(borrowed);
     const bytes = buffer === null ? borrowed.slice() : buffer.subarray(0, borrowed.length);
-    this.#enqueue(queue, source.id, append, bytes, source, buffer);
+    this.#enqueue(queue, source.groupId, append, bytes, source, buffer);
   }
 }

@@ -27,15 +27,15 @@ const YIELD_WARNING =
 export type ConnectivityMessage = ControlMessage & { type: 'unreachableCount' | 'reconnect' };
 
 export interface PartitionDetectorOptions<Waiter> {
-  readonly id: number;
+  readonly nodeId: number;
   /** This node's replica of the meta group, whose configuration lists the nodes of the cluster. */
-  readonly metaGroup: Replica<Waiter>;
+  readonly metaReplica: Replica<Waiter>;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
   readonly network: Pick<Network, 'connected' | 'disconnect'>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
-  readonly groups: () => Iterable<Replica<Waiter>>;
+  readonly replicas: () => Iterable<Replica<Waiter>>;
 }
 
 // SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
@@ -86,34 +86,35 @@ export class PartitionDetector<Waiter> {
   tick(now: number): void {
     if (now - this.#lastCheckAt < REPORT_INTERVAL_MS) return;
     this.#lastCheckAt = now;
-    const { id, metaGroup, controlMessages, nodes, network } = this.#options;
-    const peers = nodes().filter((node) => node !== id);
+    const { nodeId, metaReplica, controlMessages, nodes, network } = this.#options;
+    const peers = nodes().filter((node) => node !== nodeId);
     const connected = peers.filter((node) => network.connected(node));
     this.flapDetector.keepOnly(peers);
     this.#notifyOneWayLinks(peers.filter((node) => !connected.includes(node)));
     const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
     for (const [node, { at }] of this.#unreachableCounts)
-      if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaGroup.confIndex !== this.#confIndex)
+      if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaReplica.confIndex !== this.#confIndex)
         this.#unreachableCounts.delete(node);
-    this.#confIndex = metaGroup.confIndex;
-    this.#unreachableCounts.set(id, { count, at: now });
-    const wasBroken = this.#brokenAt.has(id);
+    this.#confIndex = metaReplica.confIndex;
+    this.#unreachableCounts.set(nodeId, { count, at: now });
+    const wasBroken = this.#brokenAt.has(nodeId);
     this.#updateBrokenLinks(now);
-    if (!wasBroken && this.#brokenAt.has(id))
+    if (!wasBroken && this.#brokenAt.has(nodeId))
       this.#options.logger.warn(YIELD_WARNING, {
         event: 'yielding-leadership',
-        node: id,
+        node: nodeId,
         unreachable: this.#disconnected,
       });
     if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
       for (const node of connected)
         controlMessages.send(node, {
           type: 'unreachableCount',
-          group: metaGroup.id,
+          group: metaReplica.groupId,
           confIndex: this.#confIndex,
           count,
         });
-    if (this.#brokenAt.get(id) === now) for (const group of this.#options.groups()) this.#yieldLeadership(group, count);
+    if (this.#brokenAt.get(nodeId) === now)
+      for (const replica of this.#options.replicas()) this.#yieldLeadership(replica, count);
   }
 
   /**
@@ -121,9 +122,10 @@ export class PartitionDetector<Waiter> {
    * from this node, and would otherwise consider the link healthy.
    */
   #notifyOneWayLinks(disconnected: readonly number[]): void {
-    const { metaGroup, controlMessages } = this.#options;
+    const { metaReplica, controlMessages } = this.#options;
     for (const node of disconnected)
-      if (this.#disconnected.includes(node)) controlMessages.send(node, { type: 'reconnect', group: metaGroup.id });
+      if (this.#disconnected.includes(node))
+        controlMessages.send(node, { type: 'reconnect', group: metaReplica.groupId });
     this.#disconnected = disconnected;
   }
 
@@ -136,14 +138,14 @@ export class PartitionDetector<Waiter> {
   }
 
   /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
-  #yieldLeadership(group: Replica<Waiter>, ownCount: number): void {
-    const { raft } = group;
+  #yieldLeadership(replica: Replica<Waiter>, ownCount: number): void {
+    const { raft } = replica;
     if (raft.role !== 'leader') return;
-    const countOf = (replica: number): number => this.#unreachableCounts.get(nodeOf(replica))?.count ?? ownCount;
+    const countOf = (replicaId: number): number => this.#unreachableCounts.get(nodeOf(replicaId))?.count ?? ownCount;
     const candidates = raft.conf.voters.filter(
-      (replica) => countOf(replica) < ownCount && !isUnhealthy(raft.healthOf(replica)),
+      (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(raft.healthOf(replicaId)),
     );
-    if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => group.transferLeadership(transferee)))
-      group.schedule();
+    if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee)))
+      replica.schedule();
   }
 }

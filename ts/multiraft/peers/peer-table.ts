@@ -39,26 +39,26 @@ export class PeerTable {
     this.#startedAt = clock.now();
   }
 
-  infoOf(id: ReplicaId): PeerInfo {
-    return this.peers.get(id) ?? UNKNOWN_PEER;
+  infoOf(node: ReplicaId): PeerInfo {
+    return this.peers.get(node) ?? UNKNOWN_PEER;
   }
 
-  onConnected(id: ReplicaId, connected: boolean): void {
-    if (connected) this.#disconnectedAt.delete(id);
-    else this.#disconnectedAt.set(id, this.#clock.now());
+  onConnected(node: ReplicaId, connected: boolean): void {
+    if (connected) this.#disconnectedAt.delete(node);
+    else this.#disconnectedAt.set(node, this.#clock.now());
   }
 
   /**
    * Returns how long a disconnected peer has been unreachable, and whether it has ever been connected to this process.
    */
-  disconnectedFor(id: ReplicaId): { readonly ms: number; readonly wasConnected: boolean } {
-    const since = this.#disconnectedAt.get(id);
+  disconnectedFor(node: ReplicaId): { readonly ms: number; readonly wasConnected: boolean } {
+    const since = this.#disconnectedAt.get(node);
     return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
   }
 
   /** Returns the peers whose version does not support the given feature level. */
-  tooOldFor({ number }: FeatureLevel): ReplicaId[] {
-    return [...this.peers].filter(([, { levelMax }]) => levelMax > 0 && levelMax < number).map(([id]) => id);
+  tooOldFor({ number: levelNumber }: FeatureLevel): ReplicaId[] {
+    return [...this.peers].filter(([, { levelMax }]) => levelMax > 0 && levelMax < levelNumber).map(([node]) => node);
   }
 
   /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
@@ -76,8 +76,8 @@ export class PeerTable {
    * Returns whether the peer has refused this node as a non-member. A refusal because of a wrong data directory does
    * not count; it has a non-zero `subjectNode`.
    */
-  isRejectedBy(id: ReplicaId): boolean {
-    const error = this.peers.get(id)?.error;
+  isRejectedBy(node: ReplicaId): boolean {
+    const error = this.peers.get(node)?.error;
     return error?.source === 'peer' && error.code === 'ERAFT_IDENTITY_MISMATCH' && error.subjectNode === 0;
   }
 }

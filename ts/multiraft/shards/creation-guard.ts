@@ -8,9 +8,9 @@ import type { Replica } from '../replica.js';
 
 export interface CreationGuardOptions<Waiter> {
   readonly storage: Storage;
-  readonly id: number;
+  readonly nodeId: number;
   readonly metaGroupId: number;
-  readonly find: (metaGroupId: number) => Replica<Waiter> | undefined;
+  readonly find: (groupId: number) => Replica<Waiter> | undefined;
   /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
 }
@@ -38,9 +38,9 @@ export class CreationGuard<Waiter> {
   }
 
   /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
-  mayInheritId(parent: number, replica: ReplicaId): boolean {
+  mayInheritId(parent: number, replicaId: ReplicaId): boolean {
     const { find, metaGroupId, isRepairing } = this.#options;
-    return find(parent)?.raft.id === replica && !(parent === metaGroupId && isRepairing());
+    return find(parent)?.raft.id === replicaId && !(parent === metaGroupId && isRepairing());
   }
 
   /**
@@ -57,10 +57,10 @@ export class CreationGuard<Waiter> {
    * `system`.
    */
   get replicaToTombstone(): ReplicaId | null {
-    const { storage, metaGroupId, id, find } = this.#options;
-    const metaGroup = find(metaGroupId);
-    if (metaGroup === undefined || metaGroup.applier.applied < metaGroup.raft.commit) return null;
-    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(id, 0) : 0;
+    const { storage, metaGroupId, nodeId, find } = this.#options;
+    const metaReplica = find(metaGroupId);
+    if (metaReplica === undefined || metaReplica.applier.applied < metaReplica.raft.commit) return null;
+    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
@@ -80,15 +80,15 @@ export class CreationGuard<Waiter> {
     start: Uint8Array,
     others: Iterable<readonly [group: number, start: Uint8Array]>,
   ): boolean {
-    for (const [other, otherStart] of others) {
-      const descriptor = this.#options.storage.stateMachine.keyRange(other);
-      if (descriptor === null) {
+    for (const [otherGroup, otherStart] of others) {
+      const range = this.#options.storage.stateMachine.keyRange(otherGroup);
+      if (range === null) {
         // An ancestor has a lower group id than its descendants, and its start key is not after theirs.
         const mayContainStart =
-          other < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
+          otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
         if (mayContainStart) return true;
-      } else if (!descriptor.system && Buffer.compare(descriptor.start, start) <= 0) {
-        if (descriptor.end.length === 0 || Buffer.compare(start, descriptor.end) < 0) return true;
+      } else if (!range.system && Buffer.compare(range.start, start) <= 0) {
+        if (range.end.length === 0 || Buffer.compare(start, range.end) < 0) return true;
       }
     }
     return false;

@@ -12,12 +12,12 @@ import type { Replica } from '../replica.js';
 const MEASURE_INTERVAL_MS = 5_000;
 
 export interface DescriptorBroadcastOptions<Waiter> {
-  readonly id: number;
+  readonly nodeId: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
-  readonly find: (group: number) => Replica<Waiter> | undefined;
+  readonly find: (groupId: number) => Replica<Waiter> | undefined;
 }
 
 /** The values whose change triggers a broadcast. */
@@ -25,7 +25,7 @@ interface BroadcastState {
   /** Zero if this node was not the leader. */
   readonly term: number;
   readonly confIndex: number;
-  readonly splits: number;
+  readonly splitCount: number;
   readonly sizeClass: number;
 }
 
@@ -52,7 +52,10 @@ export class DescriptorBroadcast<Waiter> {
     this.#measuredAt = now;
     for (const replica of activeReplicas) {
       if (replica.isEstablishedLeader)
-        this.#sizeClasses.set(replica.id, sizeClassOf(this.#options.stateMachine.keyRange(replica.id)?.bytes ?? 0));
+        this.#sizeClasses.set(
+          replica.groupId,
+          sizeClassOf(this.#options.stateMachine.keyRange(replica.groupId)?.bytes ?? 0),
+        );
     }
   }
 
@@ -63,8 +66,8 @@ export class DescriptorBroadcast<Waiter> {
   broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
     for (const replica of scheduled) {
-      if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.id)) this.#broadcastIfChanged(replica);
-      else this.#retractLeadership(replica.id);
+      if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.groupId)) this.#broadcastIfChanged(replica);
+      else this.#retractLeadership(replica.groupId);
     }
     return version !== this.#options.shardMap.version;
   }
@@ -73,13 +76,13 @@ export class DescriptorBroadcast<Waiter> {
    * Broadcasts the descriptors of the old and new shards after a split. Any replica may do so. A follower's broadcast
    * names no leader, which the leader's own broadcast adds later.
    */
-  onSplit(groups: readonly Replica<Waiter>[]): void {
-    for (const group of groups) this.#broadcastIfChanged(group);
+  onSplit(replicas: readonly Replica<Waiter>[]): void {
+    for (const replica of replicas) this.#broadcastIfChanged(replica);
   }
 
   /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
-  sendDescriptor(node: number, id: number): void {
-    const descriptor = this.#options.shardMap.rawDescriptor(id);
+  sendDescriptor(node: number, groupId: number): void {
+    const descriptor = this.#options.shardMap.rawDescriptor(groupId);
     if (descriptor) this.#options.controlMessages.send(node, { type: 'descriptor', ...descriptor });
   }
 
@@ -88,39 +91,39 @@ export class DescriptorBroadcast<Waiter> {
     this.#retractLeadership(descriptor.group);
   }
 
-  onReplicaRemoved(group: number): void {
-    this.#lastBroadcast.delete(group);
-    this.#sizeClasses.delete(group);
-    this.#retractLeadership(group);
+  onReplicaRemoved(groupId: number): void {
+    this.#lastBroadcast.delete(groupId);
+    this.#sizeClasses.delete(groupId);
+    this.#retractLeadership(groupId);
   }
 
   /**
    * Broadcasts that this node has stepped down, if the shard map still names it as the leader. Other nodes may have no
    * other way to find out.
    */
-  #retractLeadership(id: number): void {
-    const descriptor = this.#options.shardMap.rawDescriptor(id);
+  #retractLeadership(groupId: number): void {
+    const descriptor = this.#options.shardMap.rawDescriptor(groupId);
     if (
-      descriptor?.leader !== this.#options.id ||
+      descriptor?.leader !== this.#options.nodeId ||
       descriptor.hasSteppedDown ||
-      this.#options.find(id)?.raft.role === 'leader'
+      this.#options.find(groupId)?.raft.role === 'leader'
     )
       return;
     this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
 
-  #broadcastIfChanged(group: Replica<Waiter>): void {
-    const { raft, confIndex, splits, applier, isEstablishedLeader } = group;
+  #broadcastIfChanged(replica: Replica<Waiter>): void {
+    const { raft, confIndex, splits, applier, isEstablishedLeader } = replica;
     // Wait until the configuration is applied, so that the members and the key range are from the same point in the
     // log.
     if (applier.applied < confIndex) return;
     const term = isEstablishedLeader ? raft.term : 0;
-    const previous = this.#lastBroadcast.get(group.id);
-    const sizeClass = this.#sizeClasses.get(group.id) ?? 0;
+    const previous = this.#lastBroadcast.get(replica.groupId);
+    const sizeClass = this.#sizeClasses.get(replica.groupId) ?? 0;
     const sameTermAndConf = previous?.term === term && previous.confIndex === confIndex;
-    if (sameTermAndConf && previous.splits === splits.appliedCount && previous.sizeClass === sizeClass) return;
-    this.#lastBroadcast.set(group.id, { term, confIndex, splits: splits.appliedCount, sizeClass });
-    const descriptor = this.#buildDescriptor(group, term);
+    if (sameTermAndConf && previous.splitCount === splits.appliedCount && previous.sizeClass === sizeClass) return;
+    this.#lastBroadcast.set(replica.groupId, { term, confIndex, splitCount: splits.appliedCount, sizeClass });
+    const descriptor = this.#buildDescriptor(replica, term);
     if (descriptor !== null) this.#broadcast(descriptor);
   }
 
@@ -131,15 +134,15 @@ export class DescriptorBroadcast<Waiter> {
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'descriptor', ...merged });
   }
 
-  #buildDescriptor({ id, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
-    const range = this.#options.stateMachine.keyRange(id);
+  #buildDescriptor({ groupId, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
+    const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);
     const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
-      ...{ group: id, start, end, system: range.system },
+      ...{ group: groupId, start, end, system: range.system },
       ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
-      ...{ leader: term === 0 ? 0 : this.#options.id, term, hasSteppedDown: false },
+      ...{ leader: term === 0 ? 0 : this.#options.nodeId, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: applier.applied, origin: conf.origin },
     };
   }

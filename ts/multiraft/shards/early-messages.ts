@@ -25,32 +25,32 @@ export class EarlyMessages {
     this.#clock = clock;
   }
 
-  bufferVote(group: number, vote: VoteRequest): void {
+  bufferVote(groupId: number, vote: VoteRequest): void {
     const now = this.#clock.now();
     if (this.#votes.size >= GROUPS_MAX) this.#votes.clear();
-    const others = (this.#votes.get(group) ?? []).filter(
+    const others = (this.#votes.get(groupId) ?? []).filter(
       ({ vote: { from, type } }) => from !== vote.from || type !== vote.type,
     );
-    this.#votes.set(group, [...others, { vote, receivedAt: now }].slice(-VOTES_MAX));
+    this.#votes.set(groupId, [...others, { vote, receivedAt: now }].slice(-VOTES_MAX));
   }
 
-  recordDroppedLeaderMessage(group: number, { from }: Message): void {
+  recordDroppedLeaderMessage(groupId: number, { from }: Message): void {
     if (this.#leaders.size >= GROUPS_MAX) this.#leaders.clear();
-    this.#leaders.set(group, nodeOf(from));
+    this.#leaders.set(groupId, nodeOf(from));
   }
 
   /** Removes and returns the unexpired vote requests for a group whose replica now exists. */
-  takeVotes(group: number): readonly VoteRequest[] {
-    const buffered = this.#votes.get(group) ?? [];
-    this.#votes.delete(group);
+  takeVotes(groupId: number): readonly VoteRequest[] {
+    const buffered = this.#votes.get(groupId) ?? [];
+    this.#votes.delete(groupId);
     const now = this.#clock.now();
     return buffered.filter(({ receivedAt }) => now - receivedAt <= VOTE_TTL_MS).map(({ vote }) => vote);
   }
 
   /** Removes and returns the id of the node whose leader messages were dropped, or zero if there is none. */
-  takeLeader(group: number): number {
-    const node = this.#leaders.get(group) ?? 0;
-    this.#leaders.delete(group);
+  takeLeader(groupId: number): number {
+    const node = this.#leaders.get(groupId) ?? 0;
+    this.#leaders.delete(groupId);
     return node;
   }
 }

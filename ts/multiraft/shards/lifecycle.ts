@@ -62,7 +62,7 @@ export class ReplicaLifecycle<Waiter> {
   readonly #tombstones: Map<number, ReplicaId>;
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
-  readonly #lost: LostReplicas;
+  readonly #lostReplicas: LostReplicas;
   readonly #creationGuard: CreationGuard<Waiter>;
   /** Deletions that failed, and are retried on the next tick. */
   #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
@@ -71,29 +71,30 @@ export class ReplicaLifecycle<Waiter> {
     this.#options = options;
     this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
-    const nodesOf = (group: number): readonly number[] => options.nodesOf(group).filter((node) => node !== options.id);
-    this.#lost = new LostReplicas({ ...options, nodesOf });
+    const nodesOf = (group: number): readonly number[] =>
+      options.nodesOf(group).filter((node) => node !== options.nodeId);
+    this.#lostReplicas = new LostReplicas({ ...options, nodesOf });
     this.#creationGuard = new CreationGuard(options);
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
-    const { storage, id: node, metaGroupId } = this.#options;
+    const { storage, nodeId: node, metaGroupId } = this.#options;
     // A parent has a lower id than its children, and must be started first.
     const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
-    const isDamaged = recovered.some(({ group, damaged }) => group === metaGroupId && damaged !== undefined);
+    const isMetaLogDamaged = recovered.some(({ group, damaged }) => group === metaGroupId && damaged !== undefined);
     for (const recovery of recovered) {
-      const { group, conf: saved, confIndex, damaged } = recovery;
-      if (group === metaGroupId || saved === undefined) continue;
-      const conf = decodeGroupConf(saved);
-      const replica = replicaOnNode(conf, node);
-      if (isDamaged || damaged !== undefined) this.#lost.add(group, replica || makeReplicaId(node, 0));
+      const { group, conf: savedConf, confIndex, damaged } = recovery;
+      if (group === metaGroupId || savedConf === undefined) continue;
+      const conf = decodeGroupConf(savedConf);
+      const replicaId = replicaOnNode(conf, node);
+      if (isMetaLogDamaged || damaged !== undefined) this.#lostReplicas.add(group, replicaId || makeReplicaId(node, 0));
       else if (
         this.#creationGuard.isUntouchedSinceSplit(recovery) &&
         conf.parent !== 0 &&
-        !this.#creationGuard.mayInheritId(conf.parent, replica)
+        !this.#creationGuard.mayInheritId(conf.parent, replicaId)
       )
-        this.#deleteReplica(group, replica);
+        this.#deleteReplica(group, replicaId);
       else this.#createReplica(recovery, conf, confIndex);
     }
   }
@@ -104,14 +105,14 @@ export class ReplicaLifecycle<Waiter> {
 
   /** A warning about replicas that may have lost data, or an empty string if there are none. */
   get problem(): string {
-    return this.#lost.problem;
+    return this.#lostReplicas.problem;
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
   markAllLost(): void {
     for (const { localReplica, members } of this.#shards.values()) {
       this.#stopReplica(localReplica);
-      this.#lost.add(localReplica.id, members.id);
+      this.#lostReplicas.add(localReplica.groupId, members.id);
     }
   }
 
@@ -121,7 +122,8 @@ export class ReplicaLifecycle<Waiter> {
    */
   tombstoneLostReplicas(): boolean {
     const { replicaToTombstone } = this.#creationGuard;
-    const isKnown = this.#shards.has(FIRST_SHARD) || this.#lost.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
+    const isKnown =
+      this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
     if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
     if (replicaToTombstone === 0 || isKnown) return true;
     this.#deleteReplica(FIRST_SHARD, replicaToTombstone);
@@ -133,11 +135,11 @@ export class ReplicaLifecycle<Waiter> {
     // A child may already have split again. Start it before its own children, which have higher ids.
     const inOrder = [...children].sort((a, b) => a.group - b.group);
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
-      const members = decodeGroupConf(conf);
-      const replica = replicaOnNode(members, this.#options.id);
-      if (this.#shards.has(group) || this.#lost.has(group)) continue;
-      if (replica !== 0 && !this.#creationGuard.mayInheritId(parent, replica)) {
-        this.#deleteReplica(group, replica);
+      const childConf = decodeGroupConf(conf);
+      const replicaId = replicaOnNode(childConf, this.#options.nodeId);
+      if (this.#shards.has(group) || this.#lostReplicas.has(group)) continue;
+      if (replicaId !== 0 && !this.#creationGuard.mayInheritId(parent, replicaId)) {
+        this.#deleteReplica(group, replicaId);
         continue;
       }
       const position = {
@@ -148,7 +150,7 @@ export class ReplicaLifecycle<Waiter> {
         nextRevision: revision + 1,
       };
       const applied = { appliedIndex: index, appliedTerm: term, appliedRevision: revision, commit: index, term };
-      const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, members, index);
+      const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, childConf, index);
       if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
       if (this.#options.find(parent)?.raft.role === 'leader') localReplica.raft.campaign();
@@ -162,7 +164,7 @@ export class ReplicaLifecycle<Waiter> {
    * @param from - The sender's node id.
    */
   onUnknownReplica(from: number, group: number, message: Message): void {
-    if (this.#deleting.has(group) || this.#lost.has(group)) return;
+    if (this.#deleting.has(group) || this.#lostReplicas.has(group)) return;
     if (message.to <= (this.#tombstones.get(group) ?? 0)) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: message.to });
       return;
@@ -179,7 +181,7 @@ export class ReplicaLifecycle<Waiter> {
    * unless it is still the leader and has yet to transfer leadership.
    */
   acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
-    const { id: group, conf, raft } = localReplica;
+    const { groupId: group, conf, raft } = localReplica;
     if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
     this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
     return false;
@@ -195,10 +197,10 @@ export class ReplicaLifecycle<Waiter> {
     else if (message.type === 'replicaRemoved') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
-  #onRemovalNotice(group: number, replica: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
-    if (shard !== undefined && shard.members.id <= replica) this.#remove(shard);
-    const lost = this.#lost.removeUpTo(group, replica);
-    if (lost !== 0) this.#deleteReplica(group, lost);
+  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
+    if (shard !== undefined && shard.members.id <= replicaId) this.#remove(shard);
+    const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
+    if (lostReplicaId !== 0) this.#deleteReplica(group, lostReplicaId);
   }
 
   /**
@@ -206,10 +208,10 @@ export class ReplicaLifecycle<Waiter> {
    * because they have a leader that counts them as members.
    */
   tick(activeReplicas: Iterable<Replica<Waiter>>): void {
-    this.#lost.tick();
-    for (const [group, replica] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replica);
+    this.#lostReplicas.tick();
+    for (const [group, replicaId] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replicaId);
     for (const localReplica of activeReplicas) {
-      const shard = this.#shards.get(localReplica.id);
+      const shard = this.#shards.get(localReplica.groupId);
       if (shard === undefined) continue;
       const { role, transferee } = localReplica.raft;
       if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
@@ -223,12 +225,12 @@ export class ReplicaLifecycle<Waiter> {
    */
   #checkMembership(shard: LocalShard<Waiter>): void {
     const { localReplica, members } = shard;
-    const { raft, id: group } = localReplica;
+    const { raft, groupId: group } = localReplica;
     const now = this.#options.clock.now();
     if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
     shard.lastMembershipCheckAt = now;
     const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
-    peers.delete(this.#options.id);
+    peers.delete(this.#options.nodeId);
     for (const peer of peers)
       this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
   }
@@ -239,22 +241,22 @@ export class ReplicaLifecycle<Waiter> {
    */
   #requestCreation(node: number, { localReplica, members }: LocalShard<Waiter>): void {
     const { conf, index } = members;
-    const { raft, id: group } = localReplica;
-    const replica = replicaOnNode(conf, node);
+    const { raft, groupId: group } = localReplica;
+    const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
     const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
-    if ((raft.role !== 'leader' && !isLeaderlessChild) || replica === 0 || range === null) return;
-    const isVoter = raft.conf.isVoter(replica);
+    if ((raft.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
+    const isVoter = raft.conf.isVoter(replicaId);
     if (!isVoter) localReplica.onPeerLostLog(node);
-    const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
+    const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
     this.#options.controlMessages.sendThrottled(node, {
       type: 'createReplica',
       group,
-      replica,
+      replica: replicaId,
       isVoter,
       index,
-      conf: bytes,
+      conf: encodedConf,
       start,
     });
   }
@@ -274,12 +276,12 @@ export class ReplicaLifecycle<Waiter> {
     message: ControlMessage & { type: 'createReplica' },
     existing: LocalShard<Waiter> | undefined,
   ): void {
-    const { group, replica, isVoter, index, conf, start } = message;
-    if (nodeOf(replica) !== this.#options.id || group === this.#options.metaGroupId || this.#deleting.has(group))
+    const { group, replica: replicaId, isVoter, index, conf, start } = message;
+    if (nodeOf(replicaId) !== this.#options.nodeId || group === this.#options.metaGroupId || this.#deleting.has(group))
       return;
-    if (existing !== undefined || this.#lost.has(group)) {
+    if (existing !== undefined || this.#lostReplicas.has(group)) {
       // The request implies that any local replica with a lower id was removed.
-      this.#onRemovalNotice(group, replica - 1, existing);
+      this.#onRemovalNotice(group, replicaId - 1, existing);
       return;
     }
     const { stateMachine, log } = this.#options.storage;
@@ -290,14 +292,14 @@ export class ReplicaLifecycle<Waiter> {
     if (this.#options.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and the next turn starts its replica.
     if (stateMachine.keyRange(group) !== null) return;
-    const members = decodeGroupConf(Buffer.from(conf, 'base64'));
-    const isTombstoned = replica <= (this.#tombstones.get(group) ?? 0);
-    if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(members.parent, replica))) {
-      this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica });
+    const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
+    const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
+    if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(groupConf.parent, replicaId))) {
+      this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
     }
-    log.saveConf(group, index, encodeGroupConf(members));
-    this.#createReplica(emptyRecovery(group), members, index, startKey);
+    log.saveConf(group, index, encodeGroupConf(groupConf));
+    this.#createReplica(emptyRecovery(group), groupConf, index, startKey);
   }
 
   /**
@@ -316,23 +318,23 @@ export class ReplicaLifecycle<Waiter> {
     index: number,
     start: Uint8Array = NO_KEY,
   ): Replica<Waiter> | null {
-    const { id: node, build, storage, logger } = this.#options;
+    const { nodeId: node, build, storage, logger } = this.#options;
     const { group } = recovery;
-    const replica = replicaOnNode(conf, node);
-    if (replica === 0) {
+    const replicaId = replicaOnNode(conf, node);
+    if (replicaId === 0) {
       // This node joined the parent after the split, or has left this group. The local data belongs to no current
       // member.
       this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId) - 1)));
       return null;
     }
-    const members = new ShardMembers(replica, build, conf, index);
+    const members = new ShardMembers(replicaId, build, conf, index);
     const localReplica = new Replica<Waiter>(this.#options, {
-      id: group,
+      groupId: group,
       recovery,
       membership: members,
       onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
-      confForSnapshot: (saved) => saved,
-      onSnapshotConfSaved: (snapshotIndex, saved) => members.adoptSnapshotConf(saved, snapshotIndex),
+      confForSnapshot: (savedConf) => savedConf,
+      onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adoptSnapshotConf(savedConf, snapshotIndex),
     });
     localReplica.raft.setVotingEnabled(this.#options.isParticipating());
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
@@ -344,30 +346,30 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   #remove({ localReplica, members }: LocalShard<Waiter>): void {
-    const { id: group } = localReplica;
-    this.#options.logger.info('removing a shard replica', { node: this.#options.id, group });
+    const { groupId: group } = localReplica;
+    this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);
     this.#deleteReplica(group, members.id);
   }
 
   #stopReplica(localReplica: Replica<Waiter>): void {
-    this.#shards.delete(localReplica.id);
+    this.#shards.delete(localReplica.groupId);
     localReplica.stop();
     this.#options.onReplicaRemoved(localReplica);
   }
 
-  #deleteReplica(group: number, replica: ReplicaId): void {
+  #deleteReplica(group: number, replicaId: ReplicaId): void {
     const { storage, tags } = this.#options;
     this.#deleting.add(group);
     const tag = tags.register((status) => {
       // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
       if (status !== 0) {
-        this.#deletionsToRetry.push([group, replica]);
+        this.#deletionsToRetry.push([group, replicaId]);
         return;
       }
       this.#deleting.delete(group);
-      this.#tombstones.set(group, Math.max(replica, this.#tombstones.get(group) ?? 0));
+      this.#tombstones.set(group, Math.max(replicaId, this.#tombstones.get(group) ?? 0));
     });
-    storage.removeReplica(group, replica, tag);
+    storage.removeReplica(group, replicaId, tag);
   }
 }

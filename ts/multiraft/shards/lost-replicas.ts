@@ -24,35 +24,35 @@ const REPORT_INTERVAL_MS = 1_000;
 /** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
 export class LostReplicas {
   readonly #options: LostReplicasOptions;
-  readonly #replicas = new Map<number, ReplicaId>();
+  readonly #replicaIdByGroup = new Map<number, ReplicaId>();
   #lastReportAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: LostReplicasOptions) {
     this.#options = options;
   }
 
-  add(group: number, replica: ReplicaId): void {
-    this.#replicas.set(group, replica);
+  add(group: number, replicaId: ReplicaId): void {
+    this.#replicaIdByGroup.set(group, replicaId);
     this.#lastReportAt = Number.NEGATIVE_INFINITY;
   }
 
   has(group: number): boolean {
-    return this.#replicas.has(group);
+    return this.#replicaIdByGroup.has(group);
   }
 
   /**
    * Stops tracking the group's lost replica if its id is at most `upTo`. Returns that id, or zero if none was removed.
    */
   removeUpTo(group: number, upTo: ReplicaId): ReplicaId {
-    const replica = this.#replicas.get(group) ?? 0;
-    if (replica > upTo) return 0;
-    this.#replicas.delete(group);
-    return replica;
+    const replicaId = this.#replicaIdByGroup.get(group) ?? 0;
+    if (replicaId > upTo) return 0;
+    this.#replicaIdByGroup.delete(group);
+    return replicaId;
   }
 
   /** A warning for the operator, or an empty string if no replica is lost. */
   get problem(): string {
-    const groups = [...this.#replicas.keys()];
+    const groups = [...this.#replicaIdByGroup.keys()];
     if (groups.length === 0) return '';
     const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
     return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
@@ -60,11 +60,11 @@ export class LostReplicas {
 
   tick(): void {
     const now = this.#options.clock.now();
-    if (this.#replicas.size === 0 || now - this.#lastReportAt < REPORT_INTERVAL_MS) return;
+    if (this.#replicaIdByGroup.size === 0 || now - this.#lastReportAt < REPORT_INTERVAL_MS) return;
     this.#lastReportAt = now;
-    for (const [group, replica] of this.#replicas) {
+    for (const [group, replicaId] of this.#replicaIdByGroup) {
       for (const node of this.#options.nodesOf(group))
-        this.#options.controlMessages.send(node, { type: 'replicaLost', group, replica });
+        this.#options.controlMessages.send(node, { type: 'replicaLost', group, replica: replicaId });
     }
   }
 }

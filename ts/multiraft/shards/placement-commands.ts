@@ -25,28 +25,28 @@ function requestLatest(
  */
 export class PlacementCommandHandler<Waiter> {
   readonly #metaGroupId: number;
-  readonly #find: (group: number) => Replica<Waiter> | undefined;
+  readonly #findReplica: (groupId: number) => Replica<Waiter> | undefined;
   /** The token of the latest request for each key. */
   readonly #latestRequests = new Map<string, object>();
-  readonly #groupExists: (group: number) => boolean;
+  readonly #groupExists: (groupId: number) => boolean;
   readonly #stateMachine: StateMachine;
 
   /** @param metaGroupId - The group whose members are the nodes of the cluster. Commands never change its members. */
   constructor(
     metaGroupId: number,
-    find: (group: number) => Replica<Waiter> | undefined,
-    groupExists: (group: number) => boolean,
+    findReplica: (groupId: number) => Replica<Waiter> | undefined,
+    groupExists: (groupId: number) => boolean,
     stateMachine: StateMachine,
   ) {
     this.#stateMachine = stateMachine;
     this.#groupExists = groupExists;
     this.#metaGroupId = metaGroupId;
-    this.#find = find;
+    this.#findReplica = findReplica;
   }
 
   /** Returns false if the command was based on outdated information about the shard. */
   handle(command: ControlMessage): boolean {
-    const replica = this.#find(command.group);
+    const replica = this.#findReplica(command.group);
     if (replica?.raft.role !== 'leader') return false;
     let isUpToDate = true;
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
@@ -65,8 +65,8 @@ export class PlacementCommandHandler<Waiter> {
    * configuration, so that a delayed command cannot undo a later change.
    */
   #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
-    if (replica.id === this.#metaGroupId || replica.confIndex !== confIndex) return false;
-    requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.id}`);
+    if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;
+    requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.groupId}`);
     return true;
   }
 
@@ -74,17 +74,17 @@ export class PlacementCommandHandler<Waiter> {
    * Returns whether the shard still ends at the key that the command expects. A split key that was computed before
    * another split is no longer valid.
    */
-  #hasExpectedEnd({ group, end }: ControlMessage & { type: 'split' }): boolean {
-    return end === undefined || end === toLatin1(this.#stateMachine.keyRange(group)?.end ?? new Uint8Array(0));
+  #hasExpectedEnd({ group: groupId, end }: ControlMessage & { type: 'split' }): boolean {
+    return end === undefined || end === toLatin1(this.#stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));
   }
 
   #drop(replica: Replica<Waiter>, replicaId: ReplicaId): void {
-    if (replica.id === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
+    if (replica.groupId === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
     requestLatest(
       replica.changes,
       { type: 'drop', replica: replicaId },
       this.#latestRequests,
-      `${replica.id}/${replicaId}`,
+      `${replica.groupId}/${replicaId}`,
     );
   }
 }

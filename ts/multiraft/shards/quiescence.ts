@@ -84,7 +84,7 @@ export class Quiescence<Waiter> {
    * flight when the group quiesced.
    */
   onMessage(replica: Replica<Waiter>, { type }: Message): void {
-    const { raft, id: group } = replica;
+    const { raft, groupId: group } = replica;
     const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
     this.unquiesce(replica);
@@ -165,7 +165,7 @@ export class Quiescence<Waiter> {
       this.onWork(replica);
       return;
     }
-    const { raft, id: group } = replica;
+    const { raft, groupId: group } = replica;
     const { term, index } = message;
     if (message.type === 'quiesce') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
@@ -184,7 +184,7 @@ export class Quiescence<Waiter> {
   }
 
   #requestQuiesce(replica: Replica<Waiter>, now: number): void {
-    const { raft, id: group, conf } = replica;
+    const { raft, groupId: group, conf } = replica;
     const { term, lastIndex: index } = raft;
     this.#idle.set(replica, { since: now, index }); // repeats the request if a follower does not reply
     const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);

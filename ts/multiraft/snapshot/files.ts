@@ -60,5 +60,5 @@ export interface SnapshotFiles {
   /**
    * Replaces the state machine and the log with a complete snapshot, and saves `conf` with it. Safe against crashes.
    */
-  install(point: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void;
+  install(position: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void;
 }

@@ -31,11 +31,11 @@ export class SnapshotLogRetention {
    * Called when the snapshot at `index` starts being sent to a follower. Resending the same snapshot is not a new
    * attempt, because compaction did not cause the failure.
    */
-  onTransferStarted(id: ReplicaId, index: number): void {
-    const previous = this.#followers.get(id);
+  onTransferStarted(followerId: ReplicaId, index: number): void {
+    const previous = this.#followers.get(followerId);
     if (previous !== undefined && index <= previous.index && !previous.awaitsCreation) return;
     const attempts = previous === undefined ? 1 : previous.attempts + (previous.awaitsCreation ? 0 : 1);
-    this.#followers.set(id, { attempts, awaitsCreation: false, index });
+    this.#followers.set(followerId, { attempts, awaitsCreation: false, index });
   }
 
   /**
@@ -45,11 +45,11 @@ export class SnapshotLogRetention {
    * @param latestIndex - The index of the latest snapshot, or zero if there is none.
    * @param nextIndexMin - A lower bound for the index of the next snapshot.
    */
-  onAwaitingSnapshot(id: ReplicaId, latestIndex: number, nextIndexMin: number): void {
-    const previous = this.#followers.get(id);
+  onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, nextIndexMin: number): void {
+    const previous = this.#followers.get(followerId);
     if (previous !== undefined && latestIndex < previous.index) return;
     const index = Math.max(nextIndexMin, latestIndex + 1); // Makes repeated calls return early until the next snapshot exists.
-    this.#followers.set(id, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
+    this.#followers.set(followerId, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
   }
 
   /** Stops tracking followers that have left the group, or that are within `trailingLogBytes` of the end of the log. */
@@ -80,7 +80,7 @@ export class SnapshotLogRetention {
   }
 
   /** Returns the factor by which the snapshot rate limit is raised for this follower. */
-  rateLimitFactor(id: ReplicaId): number {
-    return 2 ** Math.max(0, (this.#followers.get(id)?.attempts ?? 1) - 1);
+  rateLimitFactor(followerId: ReplicaId): number {
+    return 2 ** Math.max(0, (this.#followers.get(followerId)?.attempts ?? 1) - 1);
   }
 }

@@ -159,17 +159,17 @@ export class SnapshotManager {
    * Assumes: the storage engine also blocks applies (native/core/src/engine/snapshots/install.rs).
    * Tested:  test/multiraft/snapshot-manager.test.ts
    */
-  install(point: SnapshotPosition): void {
+  install(position: SnapshotPosition): void {
     this.#options.applier.pause();
-    this.#pendingInstall = point;
+    this.#pendingInstall = position;
   }
 
   /** Advances the pending installation and all transfers. Called each time the replica is processed. */
   advance(): void {
-    const point = this.#pendingInstall;
-    if (point !== null && this.#options.applier.pendingBatches === 0) {
+    const position = this.#pendingInstall;
+    if (position !== null && this.#options.applier.pendingBatches === 0) {
       this.#pendingInstall = null;
-      this.#startInstall(point);
+      this.#startInstall(position);
     }
     this.sender.advance();
     this.receiver.advance();
@@ -181,40 +181,40 @@ export class SnapshotManager {
     this.sender.stop();
   }
 
-  #startInstall(point: SnapshotPosition): void {
-    const info = this.receiver.findComplete(point);
+  #startInstall(position: SnapshotPosition): void {
+    const info = this.receiver.findComplete(position);
     if (info === null) {
-      this.#onInstallFailed(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
+      this.#onInstallFailed(position, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
       return;
     }
     this.#options.logger.info('installing a snapshot', {
       group: this.#options.group,
-      index: point.index,
+      index: position.index,
       bytes: info.bytes,
     });
     const conf = this.#options.confForSnapshot(info.conf);
-    this.#options.files.install(point, conf, (error) => {
+    this.#options.files.install(position, conf, (error) => {
       if (this.#stopped) return;
       if (error !== null) {
-        this.#onInstallFailed(point, error);
+        this.#onInstallFailed(position, error);
         return;
       }
       this.#options.snapshotTraffic.installed += 1;
       this.receiver.onInstallFinished(true);
-      this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: point.index });
+      this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: position.index });
       this.#options.onInstalled(info, conf);
     });
   }
 
-  #onInstallFailed(point: SnapshotPosition, error: EraftError): void {
+  #onInstallFailed(position: SnapshotPosition, error: EraftError): void {
     if (!RECOVERABLE_ERRORS.has(error.code)) {
       this.#options.fail(error);
       return;
     }
-    this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: point.index, error });
+    this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: position.index, error });
     this.receiver.onInstallFinished(false);
     this.#options.applier.resume();
-    this.#options.raft.onInstallFailed(point.index);
+    this.#options.raft.onInstallFailed(position.index);
   }
 
   #createForFollower(): void {

@@ -59,10 +59,10 @@ export class SnapshotReceiver {
   }
 
   onOffer(from: number, offer: SnapshotOffer): void {
-    const { index, logTerm: term, id, chunks, bytes, transfer } = offer;
-    const refused = this.#checkOffer(from, offer);
-    if (refused !== '') {
-      this.#reply(from, transfer, 0, refused);
+    const { index, logTerm: term, id, chunkCount, bytes, transferId } = offer;
+    const rejection = this.#checkOffer(from, offer);
+    if (rejection !== '') {
+      this.#reply(from, transferId, 0, rejection);
       return;
     }
     const current = this.#incoming;
@@ -70,35 +70,35 @@ export class SnapshotReceiver {
       // The same snapshot is offered again, after a reconnection or a lost frame.
       current.from = from;
       current.offer = offer;
-      if (current.nextChunk >= 0) this.#reply(from, transfer, current.nextChunk, '');
+      if (current.nextChunk >= 0) this.#reply(from, transferId, current.nextChunk, '');
       return;
     }
     const incoming: IncomingTransfer = { from, offer, nextChunk: -1, pendingChunks: 0 };
     this.#incoming = incoming;
-    this.#options.files.receive({ index, term, id, chunks, bytes }, (error, next) => {
-      if (next === null || this.#incoming !== incoming) {
+    this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
+      if (nextChunk === null || this.#incoming !== incoming) {
         this.#abandon(incoming, error);
         return;
       }
-      incoming.nextChunk = next;
+      incoming.nextChunk = nextChunk;
       const { group, logger } = this.#options;
-      logger.info('receiving a snapshot', { peer: incoming.from, group, index, chunks, next });
-      this.#acknowledge(incoming, next);
+      logger.info('receiving a snapshot', { peer: incoming.from, group, index, chunks: chunkCount, next: nextChunk });
+      this.#acknowledge(incoming, nextChunk);
     });
   }
 
-  onChunk(from: number, { transfer, chunkIndex }: SnapshotChunk, chunk: Uint8Array): void {
+  onChunk(from: number, { transferId, chunkIndex }: SnapshotChunk, chunk: Uint8Array): void {
     const incoming = this.#incoming;
-    if (incoming === null || incoming.from !== from || incoming.offer.transfer !== transfer) return;
+    if (incoming === null || incoming.from !== from || incoming.offer.transferId !== transferId) return;
     // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
     if (chunkIndex !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
     incoming.nextChunk += 1;
     incoming.pendingChunks += 1;
     this.#options.snapshotTraffic.receivedBytes += chunk.length;
-    this.#options.files.receiveChunk(chunkIndex, chunk, (error, next) => {
+    this.#options.files.receiveChunk(chunkIndex, chunk, (error, nextChunk) => {
       incoming.pendingChunks -= 1;
-      if (next === null || this.#incoming !== incoming) this.#abandon(incoming, error);
-      else this.#acknowledge(incoming, next);
+      if (nextChunk === null || this.#incoming !== incoming) this.#abandon(incoming, error);
+      else this.#acknowledge(incoming, nextChunk);
     });
   }
 
@@ -137,8 +137,8 @@ export class SnapshotReceiver {
   get statusNote(): string {
     const incoming = this.#incoming;
     if (incoming === null || incoming.nextChunk < 0) return '';
-    const { index, bytes, chunks } = incoming.offer;
-    const percent = Math.floor((100 * incoming.nextChunk) / chunks);
+    const { index, bytes, chunkCount } = incoming.offer;
+    const percent = Math.floor((100 * incoming.nextChunk) / chunkCount);
     return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
   }
 
@@ -157,10 +157,10 @@ export class SnapshotReceiver {
     return raft.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
   }
 
-  #acknowledge(incoming: IncomingTransfer, next: number): void {
+  #acknowledge(incoming: IncomingTransfer, nextChunk: number): void {
     const { from, offer } = incoming;
-    if (next === offer.chunks) this.#pin(offer.id);
-    this.#reply(from, offer.transfer, next, '');
+    if (nextChunk === offer.chunkCount) this.#pin(offer.id);
+    this.#reply(from, offer.transferId, nextChunk, '');
   }
 
   /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
@@ -187,17 +187,17 @@ export class SnapshotReceiver {
     this.#incoming = null;
     const { from, offer } = incoming;
     const reason = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
-    this.#reply(from, offer.transfer, 0, reason);
+    this.#reply(from, offer.transferId, 0, reason);
     const { group, logger } = this.#options;
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
   /** An empty `rejection` means success. Transfer id 0 means that this replica knows of no transfer. */
-  #reply(to: number, transfer: number, nextChunk: number, rejection: string): void {
+  #reply(to: number, transferId: number, nextChunk: number, rejection: string): void {
     if (
       this.#options.network.send(
         to,
-        encodeSnapshotAck({ group: this.#options.group, transfer, nextChunk, rejection }),
+        encodeSnapshotAck({ group: this.#options.group, transferId, nextChunk, rejection }),
         [],
       )
     )

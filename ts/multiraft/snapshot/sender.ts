@@ -59,7 +59,7 @@ interface Transfer {
   /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
   nextChunk: number;
   ackedChunks: number;
-  reading: boolean;
+  isReadingChunk: boolean;
   /** The time of the last response or offer. */
   lastActivityAt: number;
   unansweredOffers: number;
@@ -110,7 +110,7 @@ export class SnapshotSender {
     const initial = {
       nextChunk: 0,
       ackedChunks: 0,
-      reading: false,
+      isReadingChunk: false,
       lastActivityAt: 0,
       unansweredOffers: 0,
       snapshot: null,
@@ -140,13 +140,13 @@ export class SnapshotSender {
    * Handles a follower's acknowledgement or refusal.
    * @param from - The follower's node id.
    */
-  onResponse(from: number, { transfer: number, nextChunk, rejection }: SnapshotAck): void {
+  onResponse(from: number, { transferId, nextChunk, rejection }: SnapshotAck): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
     // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
-    const refersToAnyTransfer = number === 0 && phase === 'delivered';
-    if (!refersToAnyTransfer && number !== transfer.id) return;
+    const refersToAnyTransfer = transferId === 0 && phase === 'delivered';
+    if (!refersToAnyTransfer && transferId !== transfer.id) return;
     if (rejection !== '') {
       this.#fail(transfer, rejection);
       return;
@@ -221,38 +221,38 @@ export class SnapshotSender {
 
   #offer(transfer: Transfer, snapshot: SnapshotInfo): void {
     const { raft, group, clock } = this.#options;
-    const { index, term: logTerm, id, chunks, bytes } = snapshot;
+    const { index, term: logTerm, id, chunks: chunkCount, bytes } = snapshot;
     this.#setPhase(transfer, 'offered');
     transfer.snapshot = snapshot;
     transfer.lastActivityAt = clock.now();
     transfer.unansweredOffers += 1;
-    const offer = { transfer: transfer.id, group, term: raft.term, index, logTerm, id, chunks, bytes };
+    const offer = { transferId: transfer.id, group, term: raft.term, index, logTerm, id, chunkCount, bytes };
     this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), []);
   }
 
   #sendNextChunk(transfer: Transfer, snapshot: SnapshotInfo): void {
     const { files, network, clock } = this.#options;
     const { to, id } = transfer;
-    if (transfer.reading || transfer.nextChunk >= snapshot.chunks) return;
+    if (transfer.isReadingChunk || transfer.nextChunk >= snapshot.chunks) return;
     if (transfer.nextChunk - transfer.ackedChunks >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX)
       return;
     if (!this.#options.snapshotTraffic.rateLimiter.allows(clock.now())) return;
-    transfer.reading = true;
-    const chunk = transfer.nextChunk;
-    files.read(snapshot.id, chunk, (error, bytes) => {
-      transfer.reading = false;
-      const isCurrent = transfer.phase === 'sending' && transfer.id === id && transfer.nextChunk === chunk;
+    transfer.isReadingChunk = true;
+    const chunkIndex = transfer.nextChunk;
+    files.read(snapshot.id, chunkIndex, (error, bytes) => {
+      transfer.isReadingChunk = false;
+      const isCurrent = transfer.phase === 'sending' && transfer.id === id && transfer.nextChunk === chunkIndex;
       if (!isCurrent || this.#transfers.get(to) !== transfer) return;
       if (bytes === null) {
         this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
       this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
-      transfer.nextChunk = chunk + 1;
+      transfer.nextChunk = chunkIndex + 1;
       if (
         this.#sendFrame(
           to,
-          encodeSnapshotChunk({ group: this.#options.group, transfer: id, chunkIndex: chunk }, bytes.length),
+          encodeSnapshotChunk({ group: this.#options.group, transferId: id, chunkIndex }, bytes.length),
           [bytes],
         )
       ) {
@@ -271,8 +271,8 @@ export class SnapshotSender {
       this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
   }
 
-  #sendFrame(to: ReplicaId, sealed: Uint8Array, tail: Uint8Array[]): boolean {
-    const queued = this.#options.network.send(nodeOf(to), sealed, tail);
+  #sendFrame(to: ReplicaId, frame: Uint8Array, tail: Uint8Array[]): boolean {
+    const queued = this.#options.network.send(nodeOf(to), frame, tail);
     if (queued) this.#options.requestNetworkFlush();
     return queued; // a dropped frame is detected by the response timeout
   }

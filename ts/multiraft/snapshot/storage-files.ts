@@ -10,17 +10,17 @@ import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from './f
  */
 export class StorageSnapshotFiles implements SnapshotFiles {
   readonly #store: SnapshotStore;
-  readonly #group: number;
+  readonly #groupId: number;
   readonly #tags: RequestTags;
 
-  constructor(store: SnapshotStore, group: number, tags: RequestTags) {
+  constructor(store: SnapshotStore, groupId: number, tags: RequestTags) {
     this.#store = store;
-    this.#group = group;
+    this.#groupId = groupId;
     this.#tags = tags;
   }
 
   latest(): SnapshotInfo | null {
-    return this.#store.latest(this.#group);
+    return this.#store.latest(this.#groupId);
   }
 
   pin(id: string): void {
@@ -33,12 +33,12 @@ export class StorageSnapshotFiles implements SnapshotFiles {
 
   create(done: Callback<SnapshotInfo>): void {
     this.#store.create(
-      this.#group,
+      this.#groupId,
       this.#register(done, () => this.#requireLatest()),
     );
   }
 
-  openStream(done: Callback<number>, { cut, group } = { cut: 0, group: this.#group }): void {
+  openStream(done: Callback<number>, { cut, group } = { cut: 0, group: this.#groupId }): void {
     this.#store.openStream(group, cut, this.#register(done, readU32));
   }
 
@@ -62,16 +62,16 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   }
 
   receive(offered: OfferedSnapshot, done: Callback<number>): void {
-    this.#store.beginReceive(this.#group, offered, this.#register(done, readU32));
+    this.#store.beginReceive(this.#groupId, offered, this.#register(done, readU32));
   }
 
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
-    this.#store.receiveChunk(this.#group, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
+    this.#store.receiveChunk(this.#groupId, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
   }
 
   install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
     const tag = this.#register(done, () => true as const);
-    this.#store.install(this.#group, index, term, tag, { index, bytes: conf });
+    this.#store.install(this.#groupId, index, term, tag, { index, bytes: conf });
   }
 
   #requireLatest(): SnapshotInfo {

@@ -146,10 +146,10 @@ export interface ConnectionEvents {
 
 export interface BackendHandlers {
   /** Handles an HTTP request. It must eventually send a response. */
-  onRequest(onRequest: BackendRequest, response: BackendResponse): void;
+  onRequest(request: BackendRequest, response: BackendResponse): void;
   /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it. */
-  checkUpgrade(onRequest: UpgradeRequest): { readonly status: number; readonly body: string } | undefined;
-  onOpen(connection: BackendSocket): ConnectionEvents;
+  checkUpgrade(request: UpgradeRequest): { readonly status: number; readonly body: string } | undefined;
+  onOpen(socket: BackendSocket): ConnectionEvents;
 }
 
 export interface HttpBackend {

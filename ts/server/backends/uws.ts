@@ -74,7 +74,7 @@ class UwsBackend implements HttpBackend {
     const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
-    app.filter((response, change) => this.#onSocket(appStats, response, change));
+    app.filter((response, change) => this.#onSocketCountChange(appStats, response, change));
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: options.bufferedBytesMax,
@@ -167,7 +167,7 @@ class UwsBackend implements HttpBackend {
     return Promise.resolve();
   }
 
-  #onSocket(appStats: { sockets: number }, response: UwsResponse, change: number): void {
+  #onSocketCountChange(appStats: { sockets: number }, response: UwsResponse, change: number): void {
     appStats.sockets += change;
     this.#socketCount += change;
     if (change > 0 && this.#socketCount > this.#options.socketsMax) response.close();

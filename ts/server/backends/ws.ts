@@ -48,7 +48,7 @@ class WsBackend implements HttpBackend {
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
   readonly #pendingResponses = new WeakMap<Socket, Set<WsBackendResponse>>();
-  readonly #heartbeat: NodeJS.Timeout;
+  readonly #livenessTimer: NodeJS.Timeout;
   /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
   readonly #certificateNames = new WeakMap<Socket, string | undefined>();
   #tlsAcceptor: TlsAcceptor | undefined;
@@ -82,8 +82,8 @@ class WsBackend implements HttpBackend {
       );
     });
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#heartbeat = setInterval(() => this.#checkLiveness(), (options.idleSeconds * 1_000) / 2);
-    this.#heartbeat.unref();
+    this.#livenessTimer = setInterval(() => this.#checkLiveness(), (options.idleSeconds * 1_000) / 2);
+    this.#livenessTimer.unref();
   }
 
   get port(): number {
@@ -94,7 +94,7 @@ class WsBackend implements HttpBackend {
     const { host, port } = this.#options;
     return new Promise((resolve, reject) => {
       const onError = (cause: Error): void => {
-        clearInterval(this.#heartbeat);
+        clearInterval(this.#livenessTimer);
         reject(listenError(host, port, cause));
       };
       this.#http.once('error', onError);
@@ -134,7 +134,7 @@ class WsBackend implements HttpBackend {
 
   close(): Promise<void> {
     this.#closed ??= new Promise((resolve) => {
-      clearInterval(this.#heartbeat);
+      clearInterval(this.#livenessTimer);
       for (const connection of this.#connections) connection.terminate();
       this.#webSocketServer.close();
       this.#tlsAcceptor?.close();

@@ -88,21 +88,19 @@ export class HttpApi {
   }
 
   /** Handles one request. Never throws, and always sends a response eventually. */
-  handleRequest(handleRequest: BackendRequest, response: BackendResponse): void {
+  handleRequest(request: BackendRequest, response: BackendResponse): void {
     this.stats.requests += 1;
     this.stats.inFlight += 1;
-    const isTraced = HTTP_CHANNEL.hasSubscribers && handleRequest.path.startsWith('/v1/');
-    void (isTraced ? this.#respondTraced(handleRequest, response) : this.#respond(handleRequest, response)).finally(
-      () => {
-        this.stats.inFlight -= 1;
-        if (this.stats.inFlight === 0) this.#onIdle?.();
-      },
-    );
+    const isTraced = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
+    void (isTraced ? this.#respondTraced(request, response) : this.#respond(request, response)).finally(() => {
+      this.stats.inFlight -= 1;
+      if (this.stats.inFlight === 0) this.#onIdle?.();
+    });
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
-  checkOrigin(handleRequest: Pick<BackendRequest, 'header'>): string | undefined {
-    return checkOrigin(handleRequest, this.#isLoopbackOnly, () => this.#deps?.service.status().address ?? '');
+  checkOrigin(request: Pick<BackendRequest, 'header'>): string | undefined {
+    return checkOrigin(request, this.#isLoopbackOnly, () => this.#deps?.service.status().address ?? '');
   }
 
   /** Rejects new requests, and waits at most `drainMs` for those in flight. */
@@ -118,14 +116,14 @@ export class HttpApi {
     });
   }
 
-  #respondTraced(handleRequest: BackendRequest, response: BackendResponse): Promise<number> {
-    const { method, path } = handleRequest;
+  #respondTraced(request: BackendRequest, response: BackendResponse): Promise<number> {
+    const { method, path } = request;
     const knownPath = this.#routes.has(path) ? path : undefined;
-    return HTTP_CHANNEL.tracePromise(() => this.#respond(handleRequest, response), {
+    return HTTP_CHANNEL.tracePromise(() => this.#respond(request, response), {
       method,
       route: path.startsWith(KEY_PATH) ? `${KEY_PATH}{key}` : knownPath,
-      traceparent: handleRequest.header('traceparent'),
-      tracestate: handleRequest.header('tracestate'),
+      traceparent: request.header('traceparent'),
+      tracestate: request.header('tracestate'),
     });
   }
 
@@ -133,65 +131,64 @@ export class HttpApi {
    * Runs the handler and sends its result or error. Returns the HTTP status, which is always 200 for a streamed
    * response.
    */
-  async #respond(handleRequest: BackendRequest, response: BackendResponse): Promise<number> {
+  async #respond(request: BackendRequest, response: BackendResponse): Promise<number> {
     const abort = new AbortController();
     response.onAborted = () => abort.abort();
     let result: HttpResponse | undefined;
     try {
       // Do not await anything before this call: the body must be requested in the turn in which the request arrived.
-      result = await this.#dispatch(handleRequest, response, abort.signal);
+      result = await this.#dispatch(request, response, abort.signal);
     } catch (error) {
-      result = errorResponse(error, handleRequest.header('idempotency-key') !== '');
+      result = errorResponse(error, request.header('idempotency-key') !== '');
       if (result.status === 429) this.stats.rejected += 1;
       if (result.status === 500 || response.started) {
         this.#logger.error('HTTP request failed', {
-          path: handleRequest.path.startsWith(KEY_PATH) ? KEY_PATH : handleRequest.path,
+          path: request.path.startsWith(KEY_PATH) ? KEY_PATH : request.path,
           error,
         });
       }
-      if (handleRequest.path === '/v1/watch') result = adaptErrorForEventSource(handleRequest, result);
+      if (request.path === '/v1/watch') result = adaptErrorForEventSource(request, result);
     }
     const statusCode = result === undefined || response.started ? 200 : result.status;
     if (result !== undefined && response.started) response.destroy();
     else if (result !== undefined && !response.aborted) {
-      const closing = this.#closing.signal.aborted ? { Connection: 'close' } : {};
-      response.send(result.status, { ...result.headers, ...closing }, result.body);
-      this.#responseMemory.set(response, result.body.length, () => response.destroy());
+      const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
+      response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
+      this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
     }
     await response.finished();
-    this.#responseMemory.set(response, 0, () => undefined);
+    this.#responseMemory.setUnreadBytes(response, 0, () => undefined);
     return statusCode;
   }
 
   async #dispatch(
-    handleRequest: BackendRequest,
+    request: BackendRequest,
     response: BackendResponse,
     signal: AbortSignal,
   ): Promise<HttpResponse | undefined> {
     // The web console's files contain no data, so they skip the origin check. The console must load to show why its
     // requests are rejected.
-    if (this.#consoleFiles.has(handleRequest.path) && isGet(handleRequest.method))
-      return this.#consoleFiles.respond(handleRequest);
-    const reason = this.checkOrigin(handleRequest);
+    if (this.#consoleFiles.has(request.path) && isGet(request.method)) return this.#consoleFiles.respond(request);
+    const reason = this.checkOrigin(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
-    if (handleRequest.path === '/health' && isGet(handleRequest.method)) return health(this.#deps);
-    const route = this.#findRoute(handleRequest.path);
-    const handler = route.handlers.get(handleRequest.method);
-    if (handler === undefined) throw methodNotAllowed(handleRequest.method, route);
+    if (request.path === '/health' && isGet(request.method)) return health(this.#deps);
+    const route = this.#findRoute(request.path);
+    const handler = route.handlers.get(request.method);
+    if (handler === undefined) throw methodNotAllowed(request.method, route);
     const deps = this.#deps;
     const closing = this.#closing.signal;
     if (deps === undefined || closing.aborted) {
       const state = deps === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    if (handleRequest.path === '/ready') return ready({ deps }); // probes need no authentication
+    if (request.path === '/ready') return ready({ deps }); // probes need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
-      isGet(handleRequest.method) || handleRequest.path === '/v1/watch' ? () => response.destroy() : () => undefined;
-    const credentials = parseCredentials(handleRequest.header('authorization'), handleRequest.certificate);
+      isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
+    const credentials = parseCredentials(request.header('authorization'), request.certificate);
     const caller = deps.service.access.authenticate({
       protocol: 'http',
-      socket: handleRequest,
+      socket: request,
       credentials,
       onRevoked,
     });
@@ -200,18 +197,16 @@ export class HttpApi {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
       const body =
-        bodyBytesMax > 0 && METHODS_WITH_BODY.has(handleRequest.method)
-          ? await handleRequest.body(bodyBytesMax)
-          : NO_BODY;
+        bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
       const rejection = caller.authorize(
         requiredHttpPermissions,
-        { request: handleRequest, body },
-        handleRequest.path.length + handleRequest.query.length + body.length,
+        { request, body },
+        request.path.length + request.query.length + body.length,
       );
       if (rejection !== undefined) throw rejection;
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) =>
         handler({
-          request: handleRequest,
+          request,
           body,
           response,
           deps,
@@ -304,7 +299,7 @@ function buildRoutes({
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
   { fairShare }: Caller,
-  handle: (isCrowded: boolean) => ReturnType<Handler>,
+  handle: (isBusy: boolean) => ReturnType<Handler>,
 ): Promise<HttpResponse | undefined> {
   if (concurrency === undefined) return await handle(false);
   if (concurrency.active >= concurrency.max)
@@ -338,12 +333,12 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
 }
 
 /** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
-async function openSession(exchange: RequestContext): Promise<HttpResponse> {
-  const { request, deps } = exchange;
+async function openSession(context: RequestContext): Promise<HttpResponse> {
+  const { request, deps } = context;
   if (request.header('idempotency-key') !== '')
     throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
-  rejectIfBusyAndLeaderless(exchange, query.bytes('key') ?? '');
-  const session = await deps.idempotent.register(query.bytes('key'), parseTimeout(query));
+  rejectIfBusyAndLeaderless(context, query.bytes('key') ?? '');
+  const session = await deps.idempotentWriter.register(query.bytes('key'), parseTimeout(query));
   return jsonResponse(201, { session, idempotencyKey: `${session}-1` });
 }

@@ -32,11 +32,11 @@ const VALUE_LENGTH_MAX = 256;
  *
  * @param actionName - The name in the log. The request's `op` parameter, if any, is appended to it.
  */
-export function audited(subject: string, handler: Handler): Handler {
-  return async (exchange) => {
-    const logOutcome = exchange.caller.beginAudit(auditActionOf(subject, exchange));
+export function audited(actionName: string, handler: Handler): Handler {
+  return async (context) => {
+    const logOutcome = context.caller.beginAudit(auditActionOf(actionName, context));
     try {
-      const response = await handler(exchange);
+      const response = await handler(context);
       logOutcome('ok');
       return response;
     } catch (error) {
@@ -47,7 +47,7 @@ export function audited(subject: string, handler: Handler): Handler {
 }
 
 /** Describes the request for the audit log. Text that looks like an access token (`eraft_…`) is redacted. */
-function auditActionOf(subject: string, { request, body }: RequestContext): AuditAction {
+function auditActionOf(actionName: string, { request, body }: RequestContext): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';
   const parameters = [...query].filter(
@@ -58,5 +58,5 @@ function auditActionOf(subject: string, { request, body }: RequestContext): Audi
     text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, VALUE_LENGTH_MAX),
   ]);
   const details = { ...Object.fromEntries(redacted), ...(body.length > 0 && { rights: parseRights(body) }) };
-  return { action: /^[a-z]{1,16}$/.test(op) ? `${subject}.${op}` : subject, details };
+  return { action: /^[a-z]{1,16}$/.test(op) ? `${actionName}.${op}` : actionName, details };
 }

@@ -105,7 +105,7 @@ export class IdempotentWriter implements Requester {
   readonly #random: Random | undefined;
   readonly #clock: Clock;
   readonly #pending = new NumberMap<PendingRequest>();
-  #lastRequest = 0;
+  #lastRequestId = 0;
   /** The most recently fetched shard map. */
   #shardMap: ShardMap = INITIAL_SHARD_MAP;
 
@@ -163,13 +163,14 @@ export class IdempotentWriter implements Requester {
    * @throws HttpProblem RESULT_FORGOTTEN if the original result is no longer retained; SESSION_FOREIGN if the secret is
    *   wrong.
    */
-  async write(key: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
+  async write(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
     try {
-      return decodeWriteResult(await this.#execute(key, write, timeoutMs), write);
+      return decodeWriteResult(await this.#execute(idempotencyKey, write, timeoutMs), write);
     } catch (error) {
-      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === META_GROUP) throw error;
+      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || idempotencyKey.group === META_GROUP)
+        throw error;
       await this.#refreshShardMap(timeoutMs);
-      if (this.#shardMap.shards.some(({ group }) => group === key.group)) throw error;
+      if (this.#shardMap.shards.some(({ group }) => group === idempotencyKey.group)) throw error;
       // The session's group does not exist. Groups are never deleted, so the session must predate a restore from
       // backup.
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
@@ -181,13 +182,18 @@ export class IdempotentWriter implements Requester {
    * cross-shard transaction that the same group coordinates. An error with a `shard` field means that the transaction
    * could not lock that shard's keys, and is retried until the deadline.
    */
-  async #execute(key: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
+  async #execute(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
     for (let flags = 0, remainingMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
       const frame = encodeWriteFrame(write, flags);
-      stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - RESULTS_RETAINED));
+      stampSession(
+        frame,
+        idempotencyKey.session,
+        idempotencyKey.sequence,
+        Math.max(0, idempotencyKey.sequence - RESULTS_RETAINED),
+      );
       try {
-        const result = await this.#sendWrite(frame, key.group, remainingMs);
+        const result = await this.#sendWrite(frame, idempotencyKey.group, remainingMs);
         if (result.status !== BATCH_STATUS.wrongShard && result.status !== BATCH_STATUS.blocked) return result;
         if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.wrongShard))
           throw new EraftError(
@@ -222,10 +228,10 @@ export class IdempotentWriter implements Requester {
 
   #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      do this.#lastRequest = (this.#lastRequest % 0xffff_ffff) + 1;
-      while (this.#pending.has(this.#lastRequest));
-      this.#pending.add(this.#lastRequest, { responseKind, resolve: (body) => resolve(decode(body)), reject });
-      stampRequest(frame, kind, this.#lastRequest, timeoutMs, group);
+      do this.#lastRequestId = (this.#lastRequestId % 0xffff_ffff) + 1;
+      while (this.#pending.has(this.#lastRequestId));
+      this.#pending.add(this.#lastRequestId, { responseKind, resolve: (body) => resolve(decode(body)), reject });
+      stampRequest(frame, kind, this.#lastRequestId, timeoutMs, group);
       this.#service.handle(frame, this);
     });
   }
@@ -233,28 +239,28 @@ export class IdempotentWriter implements Requester {
 
 /** The encoding is deterministic, so a retried write produces identical bytes. */
 function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffer {
-  const scratch = new CommandBuffer();
+  const commands = new CommandBuffer();
   const commandCount = operations.length + when.length;
-  if (commandCount > 1) scratch.add(COMMAND.transact, flags, commandCount, EMPTY);
-  for (const condition of when) addCondition(scratch, condition);
-  for (const operation of operations) addOperation(scratch, operation, commandCount > 1 ? 0 : flags);
-  const headers = scratch.headerCount;
-  const frame = allocateWriteFrame(headers, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headers);
-  scratch.copyData(frame, writeFrameDataOffset(headers), 0, scratch.dataBytes);
+  if (commandCount > 1) commands.add(COMMAND.transact, flags, commandCount, EMPTY);
+  for (const condition of when) addCondition(commands, condition);
+  for (const operation of operations) addOperation(commands, operation, commandCount > 1 ? 0 : flags);
+  const headerCount = commands.headerCount;
+  const frame = allocateWriteFrame(headerCount, commands.dataBytes);
+  commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
+  commands.copyData(frame, writeFrameDataOffset(headerCount), 0, commands.dataBytes);
   return frame;
 }
 
-function addCondition(scratch: CommandBuffer, condition: Condition): void {
+function addCondition(commands: CommandBuffer, condition: Condition): void {
   const { key } = condition;
-  if ('revision' in condition) scratch.add(COMMAND.revisionIs, 0, 0, key, EMPTY, condition.revision);
-  else if ('value' in condition) scratch.add(COMMAND.valueIs, 0, 0, key, condition.value);
-  else scratch.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
+  if ('revision' in condition) commands.add(COMMAND.revisionIs, 0, 0, key, EMPTY, condition.revision);
+  else if ('value' in condition) commands.add(COMMAND.valueIs, 0, 0, key, condition.value);
+  else commands.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
 }
 
-function addOperation(scratch: CommandBuffer, operation: Operation, flags: number): void {
+function addOperation(commands: CommandBuffer, operation: Operation, flags: number): void {
   const { kind, key, value, number } = operationCommand(operation);
-  scratch.add(kind, flags, 0, key, value, number);
+  commands.add(kind, flags, 0, key, value, number);
 }
 
 function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteResult {

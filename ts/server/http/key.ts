@@ -23,7 +23,7 @@ export async function handleKeyRequest(context: RequestContext): Promise<HttpRes
     case 'DELETE':
       return remove(context);
     case 'POST':
-      return modify(context);
+      return post(context);
     default:
       return get(context);
   }
@@ -76,7 +76,7 @@ async function remove(context: RequestContext): Promise<HttpResponse> {
   return write(context, query, { operations: [{ delete: key }], when: parseConditions(context, key) });
 }
 
-async function modify(context: RequestContext): Promise<HttpResponse> {
+async function post(context: RequestContext): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(context, ['op', 'ttlMs', 'timeout']);
   if (parseConditions(context, key).length > 0)
     throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE');
@@ -128,9 +128,9 @@ function parseConditions({ request }: RequestContext, key: Uint8Array): Conditio
   return when;
 }
 
-async function write(context: RequestContext, query: Query, request: HttpWrite): Promise<HttpResponse> {
+async function write(context: RequestContext, query: Query, httpWrite: HttpWrite): Promise<HttpResponse> {
   const writer = selectWriter(context);
-  const writeResult = await writer(request, { timeoutMs: parseTimeout(query), signal: context.signal });
+  const writeResult = await writer(httpWrite, { timeoutMs: parseTimeout(query), signal: context.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });

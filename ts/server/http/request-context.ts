@@ -26,7 +26,7 @@ export interface HttpDeps {
   readonly users: Users;
   /** Executes writes that have no Idempotency-Key. */
   readonly write: Writer;
-  readonly idempotent: IdempotentWriter;
+  readonly idempotentWriter: IdempotentWriter;
   status(): Promise<ClusterStatus>;
   /** Returns the metric samples of the last hour. */
   trend(): readonly TrendPoint[];
@@ -53,7 +53,7 @@ export interface RequestContext {
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */
-export type Handler = (exchange: RequestContext) => Promise<HttpResponse | undefined> | HttpResponse;
+export type Handler = (context: RequestContext) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
 export function parseTimeout(query: Query): number {
@@ -80,7 +80,7 @@ export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key:
 export function selectWriter({ request, deps }: RequestContext): Writer {
   const key = parseIdempotencyKey(request.header('idempotency-key'));
   if (key === undefined) return deps.write;
-  return (write, options) => deps.idempotent.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+  return (write, options) => deps.idempotentWriter.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 }
 
 /** The size limit of a request body that holds one value. */
@@ -93,9 +93,9 @@ export async function writeChunk(
 ): Promise<void> {
   caller.recordBytesSent(chunk.length);
   if (response.write(chunk)) return;
-  responseMemory.set(response, chunk.length, () => response.destroy());
+  responseMemory.setUnreadBytes(response, chunk.length, () => response.destroy());
   await response.drained();
-  responseMemory.set(response, 0, () => undefined);
+  responseMemory.setUnreadBytes(response, 0, () => undefined);
 }
 
 /** Responds to a HEAD request for a streamed resource, without reading any data. */

@@ -42,7 +42,7 @@ export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): bo
 }
 
 export class Broker {
-  readonly events = new KeyspaceEvents();
+  readonly keyspaceEvents = new KeyspaceEvents();
   readonly numsub: ClusterNumsub;
   readonly #store: RedisStore;
   readonly #stats: RedisStats;
@@ -70,7 +70,7 @@ export class Broker {
     });
     this.#keyChangeFeed = new ChangeFeed(store.deps, {
       kinds: KEY_CHANGE_KINDS,
-      onChange: (change) => this.#onChange(change),
+      onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
     });
     this.numsub = new ClusterNumsub(
@@ -113,10 +113,9 @@ export class Broker {
     const feeds = [...new Set(names.flatMap((name) => this.#feedsFor(kind, name)))];
     for (const feed of feeds) feed.retain();
     try {
-      const currentRevision =
-        feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
+      const emptyRequest = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
       const started = feeds.map((feed) => feed.started());
-      const [current] = await Promise.all([currentRevision, previousCommands, ...started]);
+      const [emptyResult] = await Promise.all([emptyRequest, previousCommands, ...started]);
       if (feeds.some((feed, i) => feed.started() !== started[i]))
         throwRedisError('TRYAGAIN this node missed messages while subscribing');
       const { pattern: patterns } = this.#subscribers;
@@ -126,7 +125,7 @@ export class Broker {
         names.filter((name) => !session.subscribed[kind].has(name)).length,
       );
       if (rejection !== undefined) throw rejection;
-      return names.map((name) => this.#add(session, kind, name, current?.revision ?? 0));
+      return names.map((name) => this.#add(session, kind, name, emptyResult?.revision ?? 0));
     } finally {
       for (const feed of feeds) feed.release();
     }
@@ -195,15 +194,15 @@ export class Broker {
   /** Handles a published message, whose value is encoded as `| channel length u32 | channel | message |`. */
   async #onMessage(change: RawChange): Promise<void> {
     const value = Buffer.from(change.value.buffer, change.value.byteOffset, change.value.length);
-    const end = 4 + value.readUInt32LE();
-    const [channel, message] = [value.toString('latin1', 4, end), value.toString('latin1', end)];
+    const channelEnd = 4 + value.readUInt32LE();
+    const [channel, message] = [value.toString('latin1', 4, channelEnd), value.toString('latin1', channelEnd)];
     if (channel === NUMSUB_CHANNEL) await this.#timeSlicer.waitForTime().then(() => this.numsub.onMessage(message));
     else await this.deliver(channel, message, () => true, this.#comparableRevision(change));
   }
 
-  async #onChange(change: RawChange): Promise<void> {
-    const includePattern = (pattern: string): boolean => this.events.isConfigured || pattern.startsWith('__');
-    for (const [channel, message] of this.events.notificationsFor(change))
+  async #onKeyChange(change: RawChange): Promise<void> {
+    const includePattern = (pattern: string): boolean => this.keyspaceEvents.isConfigured || pattern.startsWith('__');
+    for (const [channel, message] of this.keyspaceEvents.notificationsFor(change))
       await this.deliver(channel, message, includePattern, this.#comparableRevision(change));
   }
 

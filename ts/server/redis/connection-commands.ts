@@ -163,7 +163,7 @@ function clientKill({ context }: Session, args: Args): Reply {
 
 function configGet({ context, resp3 }: Session, args: Args): Reply {
   const patterns = args.slice(2).map(lowerCaseArg).map(validatePattern);
-  const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: context.broker.events.setting });
+  const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: context.broker.keyspaceEvents.setting });
   const requested = all.filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)));
   return map(resp3, Object.fromEntries(requested.map(([name, value]) => [name, bulk(value)])));
 }
@@ -171,7 +171,7 @@ function configGet({ context, resp3 }: Session, args: Args): Reply {
 function configSet({ context }: Session, args: Args): void {
   if (lowerCaseArg(args[2]) !== KEYSPACE_EVENTS_SETTING || args.length > 4)
     throwRedisError(`ERR Unknown option or number of arguments for CONFIG SET - '${lowerCaseArg(args[2])}'`);
-  context.broker.events.configure(toByteString(args[3]));
+  context.broker.keyspaceEvents.configure(toByteString(args[3]));
 }
 
 function reset(session: Session): Reply {

@@ -173,9 +173,9 @@ export class RedisConnection implements SessionConnection {
         if (this.#reader.memoryBytes > 0 && this.#context.timeSlicer.isExhausted) return true;
         const args = this.#reader.next();
         if (args === undefined) break;
-        const call = lookUpCommand(args);
-        this.#queued.push(call);
-        if (call.command?.ordering === 'write') this.#queuedWrites++;
+        const parsed = lookUpCommand(args);
+        this.#queued.push(parsed);
+        if (parsed.command?.ordering === 'write') this.#queuedWrites++;
         this.#trackRequestBytes(estimateMemoryBytes(args));
       }
       if (this.#socket.readableEnded) this.#finalReply ??= '';
@@ -192,12 +192,12 @@ export class RedisConnection implements SessionConnection {
   #startQueued(): void {
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
     let startedCount = 0;
-    for (const call of this.#queued) {
+    for (const parsed of this.#queued) {
       if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
-      const ordering = orderingFor(this.#session, call, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
+      const ordering = orderingFor(this.#session, parsed, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
       if (!this.#canStart(ordering)) break;
-      if (call.command?.ordering === 'write') this.#queuedWrites--;
-      this.#run(call, ordering);
+      if (parsed.command?.ordering === 'write') this.#queuedWrites--;
+      this.#run(parsed, ordering);
       startedCount++;
       if (this.#context.timeSlicer.isExhausted) break;
     }
@@ -214,12 +214,12 @@ export class RedisConnection implements SessionConnection {
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }
 
-  #run(call: ParsedCommand, ordering: OrderingClass | undefined): void {
+  #run(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
     const fillSlot = this.#reserveReplySlot();
     const complete = (reply: Reply): void => {
       if (ordering !== undefined && --this.#inFlight === 0) this.#activeOrdering = undefined;
       if (reply.startsWith('-')) this.#context.stats.errors++;
-      this.#trackRequestBytes(-estimateMemoryBytes(call.args));
+      this.#trackRequestBytes(-estimateMemoryBytes(parsed.args));
       fillSlot(reply);
     };
     this.#context.stats.commands++;
@@ -228,7 +228,7 @@ export class RedisConnection implements SessionConnection {
       this.#inFlight++;
     }
     try {
-      const reply = dispatch(this.#session, call, ordering);
+      const reply = dispatch(this.#session, parsed, ordering);
       if (typeof reply === 'string') complete(reply);
       else reply.then(complete, (error) => complete(this.#errorToReply(error)));
     } catch (error) {

@@ -87,12 +87,12 @@ export function orderingFor(
  *
  * @throws RedisError, EraftError
  */
-export function dispatch(session: Session, call: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
+export function dispatch(session: Session, parsed: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
-  const { name, args } = call;
+  const { name, args } = parsed;
   let command: Command;
   try {
-    command = validateCall(session, call);
+    command = validateCommand(session, parsed);
   } catch (error) {
     transaction.markFailed();
     // The client may have pipelined an EXEC, which must not run without the protection of this failed WATCH.
@@ -119,7 +119,7 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   return run?.(session, args) ?? OK;
 }
 
-function validateCall(session: Session, { name, command, args }: ParsedCommand): Command {
+function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(args);
   const { arity, permissions = noPermissions } = command;
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);

@@ -30,7 +30,7 @@ const DELETION_BYTES_MAX = 750_000;
 const firstArg = (args: Args): Args => args.slice(1, 2);
 const firstTwoArgs = (args: Args): Args => args.slice(1, 3);
 const allArgs = (args: Args): Args => args.slice(1);
-const pairKeys = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
+const keysOfPairs = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
 
 function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
   return {
@@ -135,7 +135,7 @@ export async function withReplyAccounting(
   }
 }
 
-function getMany(session: Session, args: Args): Promise<Reply> {
+function mget(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const values = new Map<Buffer, Reply>();
     await readKeys(session, allArgs(args), (key, value) => values.set(key, encodeValue(value)));
@@ -153,7 +153,7 @@ async function exists(session: Session, args: Args): Promise<Reply> {
  * Implements DEL. It is atomic unless the keys exceed the size of a cross-shard transaction, in which case they are
  * deleted in chunks.
  */
-async function remove(session: Session, args: Args): Promise<Reply> {
+async function del(session: Session, args: Args): Promise<Reply> {
   const chunks: Buffer[][] = [];
   let remainingBytes = 0;
   for (const key of allArgs(args)) {
@@ -179,7 +179,7 @@ export const KEY_COMMANDS: Commands = {
   get: GET_COMMAND,
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
   type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
-  mget: readCommand(-2, getMany),
+  mget: readCommand(-2, mget),
   exists: readCommand(-2, exists),
   touch: readCommand(-2, exists),
   getrange: replicatedReadCommand(4),
@@ -195,8 +195,8 @@ export const KEY_COMMANDS: Commands = {
   getset: writeCommand(3),
   getdel: writeCommand(2),
   getex: writeCommand(-2),
-  mset: writeCommand(-3, pairKeys),
-  msetnx: writeCommand(-3, pairKeys),
+  mset: writeCommand(-3, keysOfPairs),
+  msetnx: writeCommand(-3, keysOfPairs),
   append: writeCommand(3),
   setrange: writeCommand(4),
   incr: writeCommand(2),
@@ -204,8 +204,8 @@ export const KEY_COMMANDS: Commands = {
   incrby: writeCommand(3),
   decrby: writeCommand(3),
   incrbyfloat: writeCommand(3),
-  del: { ...writeCommand(-2, allArgs), run: remove },
-  unlink: { ...writeCommand(-2, allArgs), run: remove },
+  del: { ...writeCommand(-2, allArgs), run: del },
+  unlink: { ...writeCommand(-2, allArgs), run: del },
   delex: writeCommand(-2),
   rename: writeCommand(3, firstTwoArgs),
   renamenx: writeCommand(3, firstTwoArgs),

@@ -51,8 +51,8 @@ function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Comman
     inMulti: 'refused',
     run(session, args) {
       const names = args.length > 1 ? args.slice(1).map(toByteString) : [...session.subscribed[kind]];
-      const confirm = (name: string): string =>
-        push(session.resp3, [bulk(commandName), name, integer(session.subscriptions)]);
+      const confirm = (encodedName: string): string =>
+        push(session.resp3, [bulk(commandName), encodedName, integer(session.subscriptions)]);
       const replies = names.map((name) => {
         session.context.broker.unsubscribe(session, kind, name);
         return confirm(bulk(name));

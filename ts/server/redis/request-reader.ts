@@ -35,7 +35,7 @@ export class RequestReader {
    * The offset up to which the current request is validated. It lies beyond the received bytes while an argument is
    * still arriving.
    */
-  #checkedUpTo = 0;
+  #validatedEnd = 0;
   /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
   #argsRemaining: number | undefined;
   #isTooLarge = false;
@@ -56,7 +56,7 @@ export class RequestReader {
   }
 
   append(chunk: Buffer): void {
-    const keepFrom = Math.min(this.#isTooLarge ? this.#checkedUpTo : this.#requestStart, this.#buffer.length);
+    const keepFrom = Math.min(this.#isTooLarge ? this.#validatedEnd : this.#requestStart, this.#buffer.length);
     const keptBytes = this.#buffer.length - keepFrom;
     const length = keptBytes + chunk.length;
     if (keptBytes === 0) {
@@ -69,7 +69,7 @@ export class RequestReader {
       this.#spareCapacity = keptBytes;
     }
     this.#requestStart -= keepFrom;
-    this.#checkedUpTo -= keepFrom;
+    this.#validatedEnd -= keepFrom;
   }
 
   /**
@@ -91,27 +91,27 @@ export class RequestReader {
       const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
       if (count === undefined) return undefined;
       if (count > 0) this.#argsRemaining = count;
-      else this.#requestStart = this.#checkedUpTo;
+      else this.#requestStart = this.#validatedEnd;
     }
     for (; this.#argsRemaining > 0; this.#argsRemaining--) {
-      if (this.#checkedUpTo >= this.#buffer.length) return undefined;
-      if (this.#buffer[this.#checkedUpTo] !== DOLLAR)
+      if (this.#validatedEnd >= this.#buffer.length) return undefined;
+      if (this.#buffer[this.#validatedEnd] !== DOLLAR)
         throwProtocolError(
-          `expected '$', got '${this.#buffer.toString('latin1', this.#checkedUpTo, this.#checkedUpTo + 1)}'`,
+          `expected '$', got '${this.#buffer.toString('latin1', this.#validatedEnd, this.#validatedEnd + 1)}'`,
         );
       const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
       if (length === undefined) return undefined;
-      this.#checkedUpTo += length + 2;
-      this.#isTooLarge ||= this.#checkedUpTo - this.#requestStart > REQUEST_BYTES_MAX;
+      this.#validatedEnd += length + 2;
+      this.#isTooLarge ||= this.#validatedEnd - this.#requestStart > REQUEST_BYTES_MAX;
     }
-    return this.#checkedUpTo > this.#buffer.length ? undefined : this.#decode();
+    return this.#validatedEnd > this.#buffer.length ? undefined : this.#decode();
   }
 
   #decode(): Args {
-    if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#checkedUpTo));
+    if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#validatedEnd));
     const args = this.#parsedArgs;
     this.#parsedArgs = [];
-    this.#requestStart = this.#checkedUpTo;
+    this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
     return args;
@@ -120,12 +120,12 @@ export class RequestReader {
   /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
   #readLength(label: string, min: number, max: number): number | undefined {
     const bytes = this.#buffer;
-    const isNegative = min < 0 && bytes[this.#checkedUpTo + 1] === MINUS;
-    const first = this.#checkedUpTo + (isNegative ? 2 : 1);
+    const isNegative = min < 0 && bytes[this.#validatedEnd + 1] === MINUS;
+    const first = this.#validatedEnd + (isNegative ? 2 : 1);
     let number = 0;
     for (let index = first; index + 1 < bytes.length; index++) {
       if (index > first && bytes[index] === CR && bytes[index + 1] === LF) {
-        this.#checkedUpTo = index + 2;
+        this.#validatedEnd = index + 2;
         return isNegative ? -number : number;
       }
       const digit = (bytes[index] ?? 0) - ZERO;
@@ -137,12 +137,12 @@ export class RequestReader {
   }
 
   #readInline(): Args | undefined {
-    const end = this.#buffer.indexOf(LF, this.#checkedUpTo);
-    this.#checkedUpTo = end < 0 ? this.#buffer.length : end + 1;
-    if (this.#checkedUpTo - this.#requestStart > LINE_BYTES_MAX) throwProtocolError('too big inline request');
+    const end = this.#buffer.indexOf(LF, this.#validatedEnd);
+    this.#validatedEnd = end < 0 ? this.#buffer.length : end + 1;
+    if (this.#validatedEnd - this.#requestStart > LINE_BYTES_MAX) throwProtocolError('too big inline request');
     if (end < 0) return undefined;
     const line = this.#buffer.toString('latin1', this.#requestStart, end);
-    this.#requestStart = this.#checkedUpTo;
+    this.#requestStart = this.#validatedEnd;
     if (line.length === 0) return [];
     // Reject HTTP, because a web page could make a browser send Redis commands in the body of a request.
     if (/^(post|host:) /i.test(line)) throwProtocolError('this port speaks the Redis protocol, not HTTP');

@@ -82,7 +82,7 @@ export class RedisResult {
 }
 
 const BYTES_CODEC = createCodec('bytes', 'bytes');
-const WRITE_SHAPE: ResultDecoder = {
+const RESULT_DECODER: ResultDecoder = {
   isBlind: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
@@ -107,8 +107,8 @@ export class RedisStore extends KeyValueClient {
    * script needs undeclared keys in other shards, it is retried with those keys added.
    */
   async run(request: RedisRequest): Promise<RedisResult> {
-    const time = Date.now(); // constant across retries, because a script may derive keys from the time
-    const result = await this.#runOnce(request, [], time);
+    const timeMs = Date.now(); // constant across retries, because a script may derive keys from the time
+    const result = await this.#runOnce(request, [], timeMs);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#validateKeyCount(request);
@@ -118,7 +118,7 @@ export class RedisStore extends KeyValueClient {
     const { clock, timeoutMs } = this.deps;
     const deadline = clock.now() + timeoutMs;
     const script = toByteString(request.commands[0]?.[1]);
-    const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], time, deadline);
+    const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
     const retry = this.#retriesByScript.get(script)?.then(run, run) ?? run();
     this.#retriesByScript.set(script, retry);
     return await retry.finally(
@@ -129,7 +129,7 @@ export class RedisStore extends KeyValueClient {
   async #retryWithDiscoveredKeys(
     request: RedisRequest,
     discoveredKeys: Buffer[],
-    time: number,
+    timeMs: number,
     deadline: number,
   ): Promise<RedisResult> {
     while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
@@ -137,7 +137,7 @@ export class RedisStore extends KeyValueClient {
         throwRedisError(
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
-      const result = await this.#runOnce(request, discoveredKeys, time);
+      const result = await this.#runOnce(request, discoveredKeys, timeMs);
       const { missingKey } = result;
       if (missingKey === undefined) return result;
       discoveredKeys.unshift(missingKey);
@@ -157,12 +157,12 @@ export class RedisStore extends KeyValueClient {
       );
   }
 
-  #runOnce(request: RedisRequest, discoveredKeys: Args, time: number): Promise<RedisResult> {
+  #runOnce(request: RedisRequest, discoveredKeys: Args, timeMs: number): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
       const { deps } = this;
       deps.assertOpen();
-      const call = new WriteCall(deps.turn.now() + deps.timeoutMs, resolve, reject, WRITE_SHAPE, BYTES_CODEC, []);
-      deps.writes.submit(call, encodeRequest(request, discoveredKeys, time), undefined);
+      const call = new WriteCall(deps.turn.now() + deps.timeoutMs, resolve, reject, RESULT_DECODER, BYTES_CODEC, []);
+      deps.writes.submit(call, encodeRequest(request, discoveredKeys, timeMs), undefined);
     });
   }
 }
@@ -174,7 +174,7 @@ export class RedisStore extends KeyValueClient {
 function encodeRequest(
   { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
   discoveredKeys: Args,
-  time: number,
+  timeMs: number,
 ): Command[] {
   const subcommands: Command[] = [];
   for (const [key, stamp] of watched)
@@ -189,7 +189,7 @@ function encodeRequest(
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);
-  return [{ kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: time }, ...subcommands];
+  return [{ kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: timeMs }, ...subcommands];
 }
 
 /**

@@ -94,7 +94,7 @@ export class ConnectionHub implements ConnectionDeps {
    */
   #authenticateUpgrade(request: UpgradeRequest): { status: number; body: string } | undefined {
     const { remote = '', certificate } = request;
-    const caller = this.identify(
+    const caller = this.authenticate(
       { remote, certificate, authorization: request.header('authorization') },
       () => undefined,
     );
@@ -137,7 +137,7 @@ export class ConnectionHub implements ConnectionDeps {
 
   // ---- ConnectionDeps
 
-  identify(
+  authenticate(
     source: Pick<BackendSocket, 'remote' | 'authorization' | 'certificate'>,
     onRevoked: () => void,
   ): Caller | EraftError {

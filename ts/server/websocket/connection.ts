@@ -28,7 +28,7 @@ const LARGE_FRAME_BYTES = 64 * 1024;
 /** The services that ConnectionHub provides to each connection. */
 export interface ConnectionDeps extends ResponseWriterDeps {
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
-  identify(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
+  authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Passes a request frame to the key-value service. */
   handle(frame: Uint8Array, requester: Requester): void;
   /** Returns the encoded frame that announces the current leader. */
@@ -61,7 +61,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
-  readonly #audit = new FrameAuditor();
+  readonly #auditor = new FrameAuditor();
   /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
@@ -76,7 +76,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#hub = hub;
     this.#socket = socket;
     this.#writer = new ResponseWriter(hub, socket);
-    const caller = hub.identify(socket, () => this.#closeIfAuditDone());
+    const caller = hub.authenticate(socket, () => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
     this.#handshakeTimer = hub.clock.after(hub.limits.handshakeMs, () => this.#onHandshakeTimeout());
@@ -84,9 +84,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   // ---- ConnectionEvents: called by the HTTP backend
 
-  onFrame(bytes: Uint8Array, binary: boolean): void {
+  onFrame(bytes: Uint8Array, isBinary: boolean): void {
     if (!this.alive || this.caller?.isClosed) return;
-    if (!binary) {
+    if (!isBinary) {
       this.close(CLOSE_CODE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
       return;
     }
@@ -109,28 +109,28 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #countFrame(): void {
     this.#framesThisTurn += 1;
     if (this.#framesThisTurn === 1) this.#hub.scheduleTurnEnd(this);
-    if (this.#hasExhaustedTurn()) this.#socket.pause();
+    if (this.#hasReachedTurnLimit()) this.#socket.pause();
   }
 
-  #hasExhaustedTurn(): boolean {
+  #hasReachedTurnLimit(): boolean {
     return this.#framesThisTurn >= this.#hub.limits.framesInFlightMax;
   }
 
   /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
   onTurnEnd(): void {
-    const wasThrottled = this.#hasExhaustedTurn();
+    const wasThrottled = this.#hasReachedTurnLimit();
     this.#framesThisTurn = 0;
     if (wasThrottled && !this.#writer.isPaused) this.#socket.resume();
   }
 
   onDrain(): void {
-    if (this.#writer.onDrain() && !this.#hasExhaustedTurn()) this.#socket.resume();
+    if (this.#writer.onDrain() && !this.#hasReachedTurnLimit()) this.#socket.resume();
   }
 
   onClose(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
-    this.#audit.abandon();
+    this.#auditor.abandon();
     this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
     this.caller?.close();
     this.#stopHandshakeTimer();
@@ -157,7 +157,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     // After the credentials were revoked, only responses to administrative requests are still sent.
-    if (!this.#audit.onResponse(frame) && this.caller?.isClosed) return;
+    if (!this.#auditor.onResponse(frame) && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
     if (kind === FRAME.leader) this.#leaderSent = true;
     else this.#release(readRequestId(frame));
@@ -167,15 +167,15 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.flush(); // `frame` is valid only during this call
     }
     if (this.#isDraining) this.closeWhenIdle();
-    if (this.caller?.isClosed) this.#closeIfAuditDone();
+    if (this.caller?.isClosed) this.#closeAfterRevocation();
   }
 
   /**
    * Closes the connection after its credentials were revoked. Responses to pending administrative requests are sent
    * first, because one of those requests may have caused the revocation.
    */
-  #closeIfAuditDone(): void {
-    if (this.#audit.isEmpty) this.close(CLOSE_CODE.policy, 'the token or the rights of this user have changed');
+  #closeAfterRevocation(): void {
+    if (this.#auditor.isEmpty) this.close(CLOSE_CODE.policy, 'the token or the rights of this user have changed');
   }
 
   // ---- Called by ConnectionHub
@@ -295,7 +295,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#rejectRequest(header, rejection);
       return;
     }
-    this.#audit.onRequest(caller, bytes);
+    this.#auditor.onRequest(caller, bytes);
     if (isWatch) {
       this.#watches.add(header.request, true);
       caller.setWatchCount(this.#watches.size);
@@ -318,10 +318,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#enqueue(encodeError(error, header.group, header.request));
   }
 
-  #release(request: number): void {
-    const bytes = this.#inFlight.remove(request);
+  #release(requestId: number): void {
+    const bytes = this.#inFlight.remove(requestId);
     if (bytes === undefined) return;
-    if (this.#watches.remove(request)) this.caller?.setWatchCount(this.#watches.size);
+    if (this.#watches.remove(requestId)) this.caller?.setWatchCount(this.#watches.size);
     this.#inFlightBytes -= bytes;
     this.caller?.fairShare?.adjustUsage(this.#hub, -bytes);
     this.#hub.onResponded(bytes);

@@ -83,7 +83,7 @@ export class ResponseWriter {
   /** Releases the timer and the accounted memory after the connection has closed. */
   dispose(): void {
     this.stopTimer();
-    this.#hub.responseMemory.set(this, 0, () => undefined);
+    this.#hub.responseMemory.setUnreadBytes(this, 0, () => undefined);
     this.#pendingFrames = [];
   }
 
@@ -91,7 +91,7 @@ export class ResponseWriter {
     const bufferedBytes = this.#socket.bufferedBytes;
     if (bufferedBytes === this.#bufferedBytes) return;
     this.#bufferedBytes = bufferedBytes;
-    this.#hub.responseMemory.set(this, bufferedBytes, () => this.#disconnectSlowClient());
+    this.#hub.responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
   }
 
   #disconnectSlowClient(): void {
