@@ -42,7 +42,7 @@ export class EmbeddedLoad {
   }
 
   /**
-   * @param callers - The number of operations in flight.
+   * @param callers - The number of operations in flight. Each caller completes at least one operation.
    * @throws Error if a get returns no value, or a value of the wrong length.
    */
   async run(callers: number, seconds: number): Promise<void> {
@@ -54,25 +54,27 @@ export class EmbeddedLoad {
 
   async #putUntil(end: number): Promise<void> {
     const store = this.#store;
-    for (let startedAt = performance.now(); startedAt < end; ) {
+    let startedAt = performance.now();
+    do {
       await store.put(this.#nextKey(), this.#value);
       const now = performance.now();
       this.latencies.record(now - startedAt);
       startedAt = now;
-    }
+    } while (startedAt < end);
   }
 
   async #getUntil(end: number): Promise<void> {
     const store = this.#store;
     const { byteLength } = this.#value;
-    for (let startedAt = performance.now(); startedAt < end; ) {
+    let startedAt = performance.now();
+    do {
       const value = await store.get(this.#nextKey());
       const now = performance.now();
       if (value?.byteLength !== byteLength)
         throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
       this.latencies.record(now - startedAt);
       startedAt = now;
-    }
+    } while (startedAt < end);
   }
 
   #nextKey(): string {
