@@ -836,5 +836,5 @@ function __napiStampBindingTarget(exportsObject, target) {
 module.exports.__napiBindingTarget = __napiStampBindingTarget(nativeBinding, __napiLoadedBindingTarget)
 module.exports = nativeBinding
 module.exports.Engine = nativeBinding.Engine
-module.exports.yieldCpu = nativeBinding.yieldCpu
 module.exports.hasSpareCpus = nativeBinding.hasSpareCpus
+module.exports.yieldCpu = nativeBinding.yieldCpu

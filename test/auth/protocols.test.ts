@@ -105,7 +105,7 @@ for (const backend of HTTP_BACKENDS) {
       }
       const auditLines = node.logLines.filter(({ message }) => message === 'audit');
       assert.deepEqual(
-        auditLines.map(({ door, act }) => `${door} ${act}`),
+        auditLines.map(({ protocol, action }) => `${protocol} ${action}`),
         [
           ...['http nodes.lead', 'http backup', 'http users.issue'],
           ...['websocket nodes.lead', 'websocket backup', 'websocket users.update'],
@@ -141,7 +141,7 @@ authNodeTest(
       join: node.peerAddress,
       joinToken: valid.admin,
     });
-    assert.ok(node.logLines.some(({ act, user, door }) => act === 'nodes.join' && user === 'admin' && door === 'peer'));
+    assert.ok(node.logLines.some(({ action, user, protocol }) => action === 'nodes.join' && user === 'admin' && protocol === 'peer'));
     assert.ok(!JSON.stringify(node.logLines).includes(valid.admin));
   },
 );

@@ -10,7 +10,7 @@ const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   tls: ['base'],
   proto: ['tls', 'base', 'raft'],
   storage: ['base', 'proto'],
-  transport: ['tls', 'base', 'proto', 'raft'],
+  transport: ['tls', 'base', 'proto'],
   client: ['tls', 'base', 'proto'],
   doctor: ['base', 'proto'],
   console: ['base', 'proto', 'doctor'],

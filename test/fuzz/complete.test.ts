@@ -39,6 +39,7 @@ const EXEMPT = Object.values({
     'native/core/src/store/orphans.rs',
   ],
   'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
+  'the input is a response from the node that served the web console': ['ts/console/'],
 }).flat();
 
 const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));

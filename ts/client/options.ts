@@ -1,6 +1,6 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
-import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes } from '../base/bytes.js';
 import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
@@ -185,9 +185,4 @@ function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0): C
 /** Creates the header command that precedes a transaction's conditions and operations. */
 export function transactCommand(partCount: number): Command {
   return { kind: COMMAND.transact, flags: 0, parts: partCount, key: EMPTY, value: EMPTY, number: 0 };
-}
-
-/** Copies bytes that the caller may modify as soon as the call returns. */
-export function copyArgument(value: Bytes): Uint8Array {
-  return copyBytes(value);
 }

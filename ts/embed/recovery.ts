@@ -1,11 +1,13 @@
 // Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently, like
 // etcd's `--force-new-cluster`. The cluster's membership is read from the log of the meta group, the Raft group that
 // stores cluster metadata.
+
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
 import { checkBuildSupportsLevel, toBuildInfo } from '../base/feature-level.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
+import { META_GROUP } from '../proto/frame.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
@@ -29,8 +31,6 @@ export interface RecoverOptions {
    */
   readonly dryRun?: boolean | undefined;
 }
-
-const META_GROUP = 1;
 
 /** See `Store.recover`. */
 export async function recover(options: RecoverOptions): Promise<string | null> {

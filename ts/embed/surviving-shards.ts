@@ -1,8 +1,10 @@
 // Lists the shards in a surviving node's data directory for unsafe recovery (recovery.ts), and finds keys that are
 // missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
+
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/format-key.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
+import { META_GROUP } from '../proto/frame.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 
@@ -41,7 +43,6 @@ interface LocalShard {
   readonly log: SurvivingLog;
 }
 
-const META_GROUP = 1;
 const EMPTY_KEY = new Uint8Array(0);
 const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
 

@@ -12,7 +12,7 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 
 /** A client whose send capacity a test can set to 'none', which blocks its reads. */
 class SlowReader extends FrameClient {
-  room: SendCapacity = 'any';
+  sendCapacity: SendCapacity = 'any';
   entryCount = -1;
 
   override reply(frame: Uint8Array): void {
@@ -50,7 +50,7 @@ async function readWhileReplicaMoves(
   frame: () => Buffer,
 ): Promise<DecodedResponse | undefined> {
   reader.call(nodeId, frame());
-  reader.room = 'none';
+  reader.sendCapacity = 'none';
   reader.entryCount = -1;
   const request = reader.send(nodeId, frame());
   await store.runFor(100);
@@ -101,7 +101,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     const reader = new SlowReader(sim);
     const read = (): Buffer => withGroup(fixture.group, readFrame(['00'], { deadlineMs: 120_000 }));
     assert.equal(reader.call(oldLeader, read()).kind, 'values');
-    reader.room = 'none';
+    reader.sendCapacity = 'none';
     const request = reader.send(oldLeader, read());
     await store.runFor(100);
     // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
@@ -120,7 +120,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
       () => sim.node(oldLeader).multiRaft?.find(fixture.group) === undefined,
       'the replica to be removed',
     );
-    reader.room = 'any';
+    reader.sendCapacity = 'any';
     await store.runUntil(() => reader.responses.has(request), 'a response');
     assertNotLeader(reader.responses.get(request));
   }

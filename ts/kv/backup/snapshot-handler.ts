@@ -36,7 +36,7 @@ export class SnapshotHandler {
   async *streamSnapshot(group: number, snapshotId = 0): AsyncGenerator<Uint8Array, void, undefined> {
     const files = this.#multiRaft.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-    const streamId = await fromCallback<number>((done) => files.openStream(done, { cut: snapshotId, group }));
+    const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group }));
     try {
       for (;;) {
         const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));

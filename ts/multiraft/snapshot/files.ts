@@ -43,7 +43,7 @@ export interface SnapshotFiles {
    * current applied state. If `source` is given, it instead contains one group's part of a point-in-time view of
    * several shards (a cross-shard snapshot), which `source` identifies.
    */
-  openStream(done: Callback<number>, source?: { readonly cut: number; readonly group: number }): void;
+  openStream(done: Callback<number>, source?: { readonly snapshotId: number; readonly group: number }): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
   readStream(stream: number, done: Callback<Uint8Array>): void;
   /** Must be called for every opened stream. */

@@ -38,8 +38,8 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     );
   }
 
-  openStream(done: Callback<number>, { cut, group } = { cut: 0, group: this.#groupId }): void {
-    this.#store.openStream(group, cut, this.#register(done, readU32));
+  openStream(done: Callback<number>, { snapshotId, group } = { snapshotId: 0, group: this.#groupId }): void {
+    this.#store.openStream(group, snapshotId, this.#register(done, readU32));
   }
 
   readStream(stream: number, done: Callback<Uint8Array>): void {
