@@ -1,8 +1,19 @@
 // The entry point `eraft/client`: the network client only. It loads no native code, so it runs on every platform that
 // Node.js supports.
-export { EraftError, type ErrorCode, type Outcome } from './base/errors.js';
+
+export type { JsonBytes, OwnedBytes } from './base/bytes.js';
+export { EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
+export type { TokenSource } from './base/token.js';
 export type { TracedCall } from './base/tracing.js';
-export type { Cluster, Configuration, NodeInfo, ShardInfo, ShardOrigin, SplitLimits } from './client/admin/cluster.js';
+export type {
+  Cluster,
+  Configuration,
+  LeadOptions,
+  NodeInfo,
+  ShardInfo,
+  ShardOrigin,
+  SplitLimits,
+} from './client/admin/cluster.js';
 export type {
   IssuedToken,
   Rights,
@@ -16,4 +27,7 @@ export type {
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
 export type * from './client/key-value.js';
 export type { Compaction } from './proto/backup-frames.js';
-export type { ClientTlsOptions } from './tls/options.js';
+export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
+export type { ShardStatus } from './proto/status.js';
+export type { ClientTlsOptions, Pem } from './tls/options.js';
+export type { TlsStatus } from './tls/status.js';

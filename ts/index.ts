@@ -1,10 +1,21 @@
 // The entry point `eraft`: a replicated, linearizable key-value store that is embedded in your process. To connect to a
 // store in another process, import `eraft/client`.
+
+export type { JsonBytes, OwnedBytes } from './base/bytes.js';
 export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
+export type { NodeLabels } from './base/labels.js';
 export { LIMITS } from './base/limits.js';
 export type { Logger } from './base/logger.js';
 export type { TracedCall, TracedRequest } from './base/tracing.js';
-export type { Cluster, Configuration, NodeInfo, ShardInfo, ShardOrigin, SplitLimits } from './client/admin/cluster.js';
+export type {
+  Cluster,
+  Configuration,
+  LeadOptions,
+  NodeInfo,
+  ShardInfo,
+  ShardOrigin,
+  SplitLimits,
+} from './client/admin/cluster.js';
 export type {
   IssuedToken,
   Rights,
@@ -16,13 +27,19 @@ export type {
   Whoami,
 } from './client/admin/users.js';
 export type * from './client/key-value.js';
+export type { NodeOptions } from './embed/options.js';
 export type { RecoverOptions } from './embed/recovery.js';
 export type { ServeOptions, ServerHandle } from './embed/serve.js';
 export { Store, type StoreEvents, type StoreOptions } from './embed/store.js';
 export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { Survivor, SurvivorPeer } from './embed/survivor.js';
-export type { MetricsSnapshot } from './kv/status/metrics.js';
+export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
+export type { NodeLimits } from './multiraft/options.js';
 export type { Compaction } from './proto/backup-frames.js';
+export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
+export type { ShardStatus } from './proto/status.js';
+export type { ServerLimits } from './server/limits.js';
+export type { BackendChoice } from './server/server.js';
 export {
   type ClusterMembership,
   ReplicatedStateMachine,
@@ -30,4 +47,6 @@ export {
   type ReplicatedStateMachineOptions,
 } from './state-machine/replicated-state-machine.js';
 export type { QueryOptions, StateMachine } from './state-machine/state-machine.js';
-export type { TlsOptions } from './tls/options.js';
+export type { StorageStats, StorageTuning } from './storage/index.js';
+export type { Pem, TlsOptions } from './tls/options.js';
+export type { TlsStatus } from './tls/status.js';

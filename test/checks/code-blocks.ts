@@ -1,4 +1,4 @@
-// Extracts TypeScript code blocks from the documentation.
+// Extracts TypeScript code blocks from the documentation and from docstrings.
 import { readText } from '../support/sources.js';
 
 export interface CodeBlock {
@@ -15,4 +15,10 @@ export function codeBlocks(path: string): CodeBlock[] {
     name: /^\/\/ ([\w-]+)\.ts\n/.exec(text)?.[1] ?? '',
     text,
   }));
+}
+
+/** Returns the code of each `@example` in a source file, in order. */
+export function docstringExamples(path: string): string[] {
+  const examples = readText(path).matchAll(/\* @example\n(.*?)^ *\*(?:\/| @)/gms);
+  return [...examples].map(([, text = '']) => text.replaceAll(/^ *\* ?/gm, ''));
 }

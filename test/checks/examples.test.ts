@@ -1,5 +1,5 @@
-// Checks that the examples in the documentation compile under strict TypeScript, and that docs/api.md covers the whole
-// API.
+// Checks that the examples in the documentation and the docstrings compile under strict TypeScript, and that
+// docs/api.md covers the whole API.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -7,28 +7,53 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { listFiles, ROOT, readText } from '../support/sources.js';
-import { codeBlocks } from './code-blocks.js';
+import { codeBlocks, docstringExamples } from './code-blocks.js';
+
+type Prelude = readonly (readonly [name: string, declaration: string])[];
 
 /** Declarations for examples that use `kv` or `store` without creating them. */
-const PRELUDE = [
+const PRELUDE: Prelude = [
   ['kv', `declare const kv: import('eraft').KeyValue<string, string>;`],
   ['store', `declare const store: import('eraft').Store;`],
-] as const;
+];
 
-test('every TypeScript example in the documentation compiles', async () => {
+/** Docstrings may also use `client`, the example state machine and eraft's own exports without declaring them. */
+const DOCSTRING_PRELUDE: Prelude = [
+  ...PRELUDE,
+  ['client', `declare const client: import('eraft/client').Client;`],
+  ['counter', `declare const counter: import('eraft').ReplicatedStateMachine<number, 'sum', number>;`],
+  [
+    'Counter',
+    `declare const Counter: new () => import('eraft').StateMachine<number, 'sum', number> & { sum: number };`,
+  ],
+  ...Object.entries({
+    eraft: 'ERRORS EraftError LIMITS Logger ReplicatedStateMachine Rights StateMachine Store TlsOptions TracedRequest',
+    'eraft/client': 'Client ClientTlsOptions TracedCall',
+    'eraft/simulation': 'simulate SimulationFailure',
+  }).flatMap(([from, names]) => names.split(' ').map((name) => [name, `import { ${name} } from '${from}';`] as const)),
+];
+
+test('every TypeScript example in the documentation and the docstrings compiles', async () => {
   const outDir = join(ROOT, 'build/examples');
   rmSync(outDir, { recursive: true, force: true });
   mkdirSync(outDir, { recursive: true });
   const files: string[] = [];
-  for (const path of ['README.md', ...listFiles('docs', ['.md'])]) {
-    for (const [i, { text }] of codeBlocks(path).entries()) {
-      const missing = PRELUDE.filter(([name]) => !new RegExp(`const ${name}\\b`).test(text)).map(([, line]) => line);
+  const addExamples = (path: string, texts: string[], prelude: Prelude): void => {
+    for (const [i, text] of texts.entries()) {
+      const isDeclared = (name: string) => new RegExp(`(const|using|class|import .*?) ${name}\\b`).test(text);
+      const missing = prelude.filter(([name]) => !isDeclared(name)).map(([, line]) => line);
       const file = `${path.replaceAll(/\W/g, '-')}-${i}.mts`;
       writeFileSync(join(outDir, file), `${text}\n${missing.join('\n')}\nexport {};\n`);
       files.push(file);
     }
+  };
+  for (const path of ['README.md', ...listFiles('docs', ['.md'])]) {
+    const texts = codeBlocks(path).map(({ text }) => text);
+    addExamples(path, texts, PRELUDE);
   }
   assert.ok(files.length > 15, `${files.length} examples`);
+  for (const path of listFiles('ts', ['.ts'])) addExamples(path, docstringExamples(path), DOCSTRING_PRELUDE);
+  assert.ok(files.length > 100, `${files.length} examples, including docstrings`);
   const compilerOptions = {
     strict: true,
     noEmit: true,

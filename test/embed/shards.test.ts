@@ -47,6 +47,7 @@ test('the shard API rejects invalid arguments before it sends a request', { time
     await assert.rejects(cluster.move(1, ['2' as unknown as number]), TypeError);
     await assert.rejects(cluster.setReplicas(2), RangeError);
     await assert.rejects(cluster.shards({ at: 0 }), RangeError);
+    // @ts-expect-error: the label is misspelled on purpose
     await assert.rejects(Store.open({ dir: `${dir}-2`, labels: { zones: 'a' } }), { code: 'ERAFT_CONFIG' });
   }),
 );

@@ -18,6 +18,9 @@ export interface KeyvEraftOptions {
  * enforced by the store. Methods reject with an `EraftError` (see docs/errors.md). See docs/adapters.md.
  *
  * @example
+ * import { KeyvEraft } from 'eraft/keyv';
+ * import Keyv from 'keyv';
+ *
  * const keyv = new Keyv({ store: new KeyvEraft(store) });
  * await keyv.set('greeting', 'hello', 60_000);
  */

@@ -20,6 +20,7 @@ export interface EraftLevelOptions<K, V> extends AbstractDatabaseOptions<K, V> {
   prefix?: Bytes | undefined;
 }
 
+/** @internal */
 type BatchOperation = { type: 'put'; key: Uint8Array; value: Uint8Array } | { type: 'del'; key: Uint8Array };
 
 const MANIFEST = {
@@ -42,7 +43,9 @@ const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
  * batch is one transaction of at most 2 MiB. Iterators do not use snapshots. See docs/adapters.md.
  *
  * @example
- * const db = new EraftLevel(store, { valueEncoding: 'json' });
+ * import { EraftLevel } from 'eraft/level';
+ *
+ * const db = new EraftLevel<string, { name: string }>(store, { valueEncoding: 'json' });
  * await db.put('user/1', { name: 'Ada' });
  */
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
@@ -68,20 +71,24 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     this.#prefix = copyBytes(prefix);
   }
 
+  /** @internal */
   protected async _open(): Promise<void> {
     this.#kv = await this.#lazyStore.open();
   }
 
+  /** @internal */
   protected async _close(): Promise<void> {
     await Promise.allSettled(this.#inFlight.promises);
     await this.#lazyStore.close();
   }
 
+  /** @internal */
   protected async _get(key: Uint8Array): Promise<Buffer | undefined> {
     const value = await this.#kv.get(this.#prefixed(key));
     return value && asBuffer(value);
   }
 
+  /** @internal */
   protected async _getMany(keys: Uint8Array[]): Promise<(Buffer | undefined)[]> {
     const values = await this.#inFlight.track(this.#readValues(keys.map((key) => this.#prefixed(key))));
     return values.map((value) => value && asBuffer(value));
@@ -97,23 +104,28 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     }
   }
 
+  /** @internal */
   protected async _has(key: Uint8Array): Promise<boolean> {
     return await this.#kv.has(this.#prefixed(key));
   }
 
+  /** @internal */
   protected _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
     const storedKeys = keys.map((key) => this.#prefixed(key));
     return this.#inFlight.track(readEach(storedKeys, (key) => this.#kv.has(key)));
   }
 
+  /** @internal */
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
     await this.#kv.put(this.#prefixed(key), value);
   }
 
+  /** @internal */
   protected async _del(key: Uint8Array): Promise<void> {
     await this.#kv.delete(this.#prefixed(key));
   }
 
+  /** @internal */
   protected async _batch(operations: BatchOperation[]): Promise<void> {
     const eraftOperations = operations.map((op) =>
       op.type === 'put' ? { put: this.#prefixed(op.key), value: op.value } : { delete: this.#prefixed(op.key) },
@@ -121,12 +133,14 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     await this.#kv.transact(eraftOperations);
   }
 
+  /** @internal */
   protected async _clear(range: LevelRange): Promise<void> {
     await this.#inFlight.track(
       deleteAll(this.#kv, toScanOptions(this.#prefix, range), range.limit < 0 ? undefined : range.limit),
     );
   }
 
+  /** @internal */
   protected _iterator(options: IteratorOptions): object {
     return new LevelIterator(this, options, this.#lazyStore.open(), this.#prefix);
   }

@@ -42,6 +42,8 @@ const METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'PUT', 'POST', 'DEL
  *
  * @returns A function that disables tracing. Spans that have already started are still ended.
  * @example
+ * import { instrument } from 'eraft/opentelemetry';
+ *
  * const disable = instrument({ keys: true });
  */
 export function instrument(options: InstrumentOptions = {}): () => void {

@@ -5,13 +5,11 @@
 // import ts/client and ts/base, and never load the native addon.
 import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 
-type AnyStore = KeyValue<unknown, unknown>;
-
 /**
  * The store that an adapter uses. Either an open `Store` or `Client`, which the caller must close; or a function that
  * opens one, which the adapter calls on first use and whose result the adapter closes.
  */
-export type Source = AnyStore | (() => Promise<AnyStore>);
+export type Source = KeyValue<unknown, unknown> | (() => Promise<KeyValue<unknown, unknown>>);
 
 /** Opens an adapter's store on first use, and returns it with the adapter's key and value encodings. */
 export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName> {

@@ -28,6 +28,9 @@ export interface EraftDriverOptions {
  *
  * @throws `TypeError` if `options.store` is missing or invalid.
  * @example
+ * import eraftDriver from 'eraft/unstorage';
+ * import { createStorage } from 'unstorage';
+ *
  * const storage = createStorage({ driver: eraftDriver({ store }) });
  * await storage.setItem('greeting', 'hello');
  */

@@ -65,10 +65,15 @@ export const ERRORS = {
 
   // ---- Invalid requests
 
+  /** The key is empty. */
   ERAFT_KEY_EMPTY: { wire: 20, retryable: false, outcome: 'not-applied' },
+  /** The key exceeds `LIMITS.keyBytesMax`. */
   ERAFT_KEY_TOO_LARGE: { wire: 21, retryable: false, outcome: 'not-applied' },
+  /** The value exceeds `LIMITS.valueBytesMax`. */
   ERAFT_VALUE_TOO_LARGE: { wire: 22, retryable: false, outcome: 'not-applied' },
+  /** A batch or transaction exceeds a size limit. */
   ERAFT_BATCH_TOO_LARGE: { wire: 23, retryable: false, outcome: 'not-applied' },
+  /** A message exceeds the maximum frame size. */
   ERAFT_FRAME_TOO_LARGE: { wire: 24, retryable: false, outcome: 'not-applied' },
   /** A malformed request. */
   ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' },
@@ -106,6 +111,7 @@ export const ERRORS = {
   ERAFT_DATA_MISSING: { wire: 51, retryable: false, outcome: 'none' },
   /** A permission, path or device error. */
   ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' },
+  /** The address to listen on is already in use. */
   ERAFT_PORT_IN_USE: { wire: 46, retryable: false, outcome: 'none' },
   /** A node has an empty data directory, but the cluster already knows its node id. */
   ERAFT_IDENTITY_MISMATCH: { wire: 47, retryable: false, outcome: 'none' },
@@ -176,6 +182,7 @@ export class EraftError extends Error {
   readonly bytesMax: number | undefined;
   readonly #outcome: Outcome | undefined;
 
+  /** Creates an error with the given code, for example to simulate a failure in your tests. */
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
     this.name = code === 'ERAFT_ABORTED' ? 'AbortError' : 'EraftError';

@@ -4,6 +4,14 @@ import { EraftError } from './errors.js';
 
 export type Labels = Readonly<Record<string, string>>;
 
+/** A node's location. Each value is 1 to 64 letters, digits or `. _ - : /`. */
+export type NodeLabels = {
+  /** The machine that the node runs on. A shard's replicas are spread over machines first. Default: none. */
+  readonly machine?: string;
+  /** The node's zone, such as a rack or a data center. Replicas are spread over zones second. Default: none. */
+  readonly zone?: string;
+};
+
 const LABEL_NAMES = ['machine', 'zone'];
 const LABEL_VALUE_PATTERN = /^[\w.:/-]{1,64}$/;
 

@@ -11,6 +11,7 @@ export const UINT32_MAX = 0xffff_ffff;
  * Sizes are in bytes. A batch is the set of commands that one client sends to one shard in one event-loop turn.
  *
  * @example
+ * const value = Buffer.from('hello');
  * if (value.length > LIMITS.valueBytesMax) throw new RangeError('the value is too large to store');
  */
 export const LIMITS = {

@@ -3,6 +3,9 @@
  * satisfies this interface.
  *
  * @example
+ * import { pino } from 'pino';
+ *
+ * const log = pino();
  * const logger: Logger = {
  *   debug: () => {},
  *   info: (message, fields) => log.info(fields, message),

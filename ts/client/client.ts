@@ -47,7 +47,11 @@ export interface ClientOptions {
   token?: TokenSource | undefined;
 }
 
-/** Replacements for the clocks, the random source and the network. Used by tests. */
+/**
+ * Replacements for the clocks, the random source and the network. Used by tests.
+ *
+ * @internal
+ */
 export interface ClientEnvironment {
   readonly clock?: Clock;
   readonly keepAliveClock?: Clock;
@@ -113,7 +117,6 @@ export class Client extends KeyValueClient {
    * Connects to a cluster. Resolves when the handshake with one node has succeeded.
    *
    * @param endpoints - The addresses of some or all nodes, as `'host:port,host:port'` or as an array.
-   * @param environment - For tests only.
    * @returns The connected client. Call `close` when it is no longer needed.
    * @throws {@link EraftError} `ERAFT_UNAVAILABLE` if no node responds within `timeoutMs`, `ERAFT_UNAUTHENTICATED` if
    *   the token is rejected, `ERAFT_WRONG_CLUSTER` if the nodes belong to another cluster than `options.cluster`,
@@ -122,6 +125,13 @@ export class Client extends KeyValueClient {
    * @example
    * const client = await Client.connect(['10.0.0.1:2460', '10.0.0.2:2460'], { name: 'billing' });
    */
+  static connect(endpoints: string | readonly string[], options?: ClientOptions): Promise<Client>;
+  /** @internal */
+  static connect(
+    endpoints: string | readonly string[],
+    options?: ClientOptions,
+    environment?: ClientEnvironment,
+  ): Promise<Client>;
   static async connect(
     endpoints: string | readonly string[],
     options: ClientOptions = {},
@@ -154,17 +164,32 @@ export class Client extends KeyValueClient {
     return client;
   }
 
-  /** The id and address of the last known leader, or `undefined` if none has been reported yet. */
+  /**
+   * The id and address of the last known leader, or `undefined` if none has been reported yet.
+   *
+   * @example
+   * console.log(client.leader?.address);
+   */
   get leader(): { readonly id: number; readonly address: string } | undefined {
     return this.#connection.lastLeader;
   }
 
-  /** The current connection state. The `state` event reports changes. */
+  /**
+   * The current connection state. The `state` event reports changes.
+   *
+   * @example
+   * if (client.state === 'connecting') console.log('reconnecting');
+   */
   get state(): ClientState {
     return this.#connection.state;
   }
 
-  /** The cluster's id: 32 hexadecimal digits. */
+  /**
+   * The cluster's id: 32 hexadecimal digits.
+   *
+   * @example
+   * console.log(client.clusterId);
+   */
   get clusterId(): string {
     return this.#connection.cluster;
   }
@@ -204,7 +229,9 @@ export class Client extends KeyValueClient {
    *
    * @returns This client.
    * @example
-   * client.off('state', listener);
+   * const onStateChange = (state: string) => console.log(state);
+   * client.on('state', onStateChange);
+   * client.off('state', onStateChange);
    */
   off<EventName extends keyof ClientEvents>(
     name: EventName,

@@ -5,7 +5,7 @@ import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
-import { ClusterAdmin } from './admin/cluster.js';
+import { type Cluster, ClusterAdmin } from './admin/cluster.js';
 import { type AdminDeps, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { PendingCalls } from './call.js';
@@ -67,12 +67,23 @@ const INITIAL_LIMITS: TransportLimits = {
 
 /** The common base of `Client` and `Store`: the KeyValue methods, plus administration, backups and compaction. */
 export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['bytes']> {
-  /** Lists and changes the cluster's nodes and shards. See `Cluster`. */
-  readonly cluster: ClusterAdmin;
-  /** Manages users and their tokens. See {@link Users}. */
+  /**
+   * Lists and changes the cluster's nodes and shards. See {@link Cluster}.
+   *
+   * @example
+   * const nodes = await client.cluster.nodes();
+   */
+  readonly cluster: Cluster;
+  /**
+   * Manages users and their tokens. See {@link Users}.
+   *
+   * @example
+   * const users = await client.users.list();
+   */
   readonly users: Users;
   readonly #core: ClientCore;
 
+  /** @internal */
   constructor(options: KeyValueClientOptions) {
     const core = new ClientCore(options);
     super(core, createCodec('bytes', 'bytes'));
@@ -83,6 +94,8 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
 
   /**
    * Gives a subclass access to the client's internals. The Redis server uses it to submit its own kinds of commands.
+   *
+   * @internal
    */
   protected static depsOf(store: KeyValueClient): TypedHandleDeps {
     return store.#core;
@@ -97,6 +110,10 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * @throws {@link EraftError} The stream fails with `ERAFT_SNAPSHOT_LOST` if a node that sends part of the backup
    *   becomes unreachable. Start a new backup.
    * @example
+   * import { createWriteStream } from 'node:fs';
+   * import { Readable } from 'node:stream';
+   * import { pipeline } from 'node:stream/promises';
+   *
    * await pipeline(Readable.fromWeb(client.backup()), createWriteStream('all.snap'));
    */
   backup(options?: CallOptions): ReadableStream<Uint8Array> {

@@ -16,7 +16,12 @@ export type { ClusterStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/s
  * `ArrayBuffer` of at most 4 KiB, which stays allocated while any of them is referenced; larger results have their own
  * buffer. Respect `byteOffset` when you use `buffer`, and copy with `bytes.slice()` before you transfer it.
  */
-export type Encoding = { utf8: string; bytes: OwnedBytes };
+export type Encoding = {
+  /** Text, decoded from UTF-8. */
+  utf8: string;
+  /** Raw bytes, as a `Uint8Array`. */
+  bytes: OwnedBytes;
+};
 /** The name of an encoding: `'utf8'` or `'bytes'`. See {@link KeyValue.as}. */
 export type EncodingName = keyof Encoding;
 

@@ -97,6 +97,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   readonly #deps: TypedHandleDeps;
   readonly #codec: Codec<K, V>;
 
+  /** @internal */
   constructor(deps: TypedHandleDeps, codec: Codec<K, V>) {
     this.#deps = deps;
     this.#codec = codec;
@@ -247,6 +248,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   deleteRange(
     options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
+  ): Promise<{ revision: number; count: number }>;
+  deleteRange(
+    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
     extraArgument?: never,
   ): Promise<{ revision: number; count: number }> {
     return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
@@ -306,6 +310,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   /**
    * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
    * `ReplicatedStateMachine` uses this to store an application's commands in order.
+   *
+   * @internal
    */
   protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) =>

@@ -2,11 +2,12 @@
 
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
+import type { NodeLabels } from '../base/labels.js';
 import type { Logger } from '../base/logger.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import type { JoinRequest, KvNodeOptions } from '../kv/kv-node.js';
-import { DEFAULT_NODE_LIMITS, validateLogSizes } from '../multiraft/options.js';
-import { STORAGE_DEFAULTS, validateTuning } from '../storage/index.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits, validateLogSizes } from '../multiraft/options.js';
+import { STORAGE_DEFAULTS, type StorageTuning, validateTuning } from '../storage/index.js';
 import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
@@ -63,7 +64,7 @@ export interface NodeOptions {
    * The node's location, such as `{ machine: 'm1', zone: 'a' }`. A shard's replicas are placed on different machines
    * and in different zones where possible.
    */
-  readonly labels?: KvNodeOptions['labels'];
+  readonly labels?: NodeLabels | undefined;
   /** Distinguishes clusters that use the same node ids. It cannot be changed later. Default: `'eraft'`. */
   readonly clusterName?: string | undefined;
   /** The timeout in milliseconds for calls that do not set their own. Default: 5,000. */
@@ -83,9 +84,9 @@ export interface NodeOptions {
    */
   readonly logger?: Logger | undefined;
   /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/configuration.md. */
-  readonly storage?: KvNodeOptions['storage'];
+  readonly storage?: Partial<StorageTuning> | undefined;
   /** Limits on the node's log and queues. See docs/configuration.md. */
-  readonly limits?: KvNodeOptions['limits'];
+  readonly limits?: Partial<NodeLimits> | undefined;
   /**
    * The minimum time in milliseconds without contact with a leader before an election starts. It must be at least five
    * times `heartbeatIntervalMs`. Default: 1,000.

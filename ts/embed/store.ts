@@ -54,9 +54,11 @@ export interface StoreEvents {
   takeover: [];
 }
 
-type Listener<N extends keyof StoreEvents> = (...args: StoreEvents[N]) => void;
-
-/** Replaces the node's dependencies in tests. */
+/**
+ * Replaces the node's dependencies in tests.
+ *
+ * @internal
+ */
 export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
 
 /**
@@ -110,7 +112,6 @@ export class Store extends KeyValueClient {
    * for one.
    *
    * @param options - The data directory, the cluster's members and tuning. See {@link StoreOptions}.
-   * @param environment - For eraft's own tests.
    * @returns The open store. Close it to release the directory.
    * @throws `TypeError` if an option is missing or has the wrong type.
    * @throws {@link EraftError} with one of these codes:
@@ -131,6 +132,9 @@ export class Store extends KeyValueClient {
    *   peers: { 1: '127.0.0.1:2471', 2: '127.0.0.1:2472', 3: '127.0.0.1:2473' },
    * });
    */
+  static open(options: StoreOptions): Promise<Store>;
+  /** @internal */
+  static open(options: StoreOptions, environment?: StoreEnvironment): Promise<Store>;
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
     const { shared = false, ...nodeOptions } = resolveStoreOptions(options);
     const baseOptions = toKvNodeOptions(nodeOptions);
@@ -333,7 +337,7 @@ export class Store extends KeyValueClient {
    * @example
    * store.on('failed', (error) => console.error('the node has stopped:', error.message));
    */
-  on<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
+  on<EventName extends keyof StoreEvents>(event: EventName, listener: (...args: StoreEvents[EventName]) => void): this {
     (this.#events as EventEmitter).on(event, listener);
     return this;
   }
@@ -345,7 +349,10 @@ export class Store extends KeyValueClient {
    * @example
    * store.once('takeover', () => console.log('this process is now the owner'));
    */
-  once<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
+  once<EventName extends keyof StoreEvents>(
+    event: EventName,
+    listener: (...args: StoreEvents[EventName]) => void,
+  ): this {
     (this.#events as EventEmitter).once(event, listener);
     return this;
   }
@@ -359,7 +366,10 @@ export class Store extends KeyValueClient {
    * store.on('state', onRoleChange);
    * store.off('state', onRoleChange);
    */
-  off<EventName extends keyof StoreEvents>(event: EventName, listener: Listener<EventName>): this {
+  off<EventName extends keyof StoreEvents>(
+    event: EventName,
+    listener: (...args: StoreEvents[EventName]) => void,
+  ): this {
     (this.#events as EventEmitter).off(event, listener);
     return this;
   }

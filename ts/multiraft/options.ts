@@ -4,64 +4,74 @@ import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
 /**
  * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
- * A frame is one message from a client, which may carry many commands.
+ * A frame is one message from a client, which may carry many commands. Sizes are in bytes.
  */
 export interface NodeLimits {
-  /** The total size and the number of write frames that were proposed here and have no response yet. */
+  /** The total size of the write frames that were proposed here and have no response yet. Default: 64 MiB. */
   readonly proposalBytesMax: number;
+  /** The number of write frames that were proposed here and have no response yet. Default: 65,536. */
   readonly proposalFramesMax: number;
-  /** The number and total size of read and scan frames that wait for a ReadIndex round, for apply or for the disk. */
+  /** The number of read and scan frames that wait for a ReadIndex round, for apply or for the disk. Default: 65,536. */
   readonly readFramesMax: number;
+  /** The total size of the waiting read and scan frames. Default: 64 MiB. */
   readonly readBytesMax: number;
-  /** Watches and locks that wait for a change. A watch counts once for each local shard that it covers. */
+  /**
+   * Watches and locks that wait for a change. A watch counts once for each local shard that it covers. Default: 65,536.
+   */
   readonly watchersMax: number;
-  /** The number and total size of request frames that wait for a leader to be known. */
+  /** The number of request frames that wait for a leader to be known. Default: 16,384. */
   readonly waitingFramesMax: number;
+  /** The total size of the request frames that wait for a leader to be known. Default: 16 MiB. */
   readonly waitingBytesMax: number;
-  /** Requests that were forwarded to the leader and have no response yet. */
+  /** Requests that were forwarded to the leader and have no response yet. Default: 65,536. */
   readonly forwardFramesMax: number;
-  /** The size of the send queue to one peer. */
+  /** The size of the send queue to one peer. Default: 64 MiB. */
   readonly peerQueueBytesMax: number;
-  /** The number and size of the appends in flight to one follower. */
+  /** The number of appends in flight to one follower. Default: 256. */
   readonly inflightMessagesMax: number;
+  /** The total size of the appends in flight to one follower. Default: 32 MiB. */
   readonly inflightBytesMax: number;
-  /** The size of the entries in one append. */
+  /** The size of the entries in one append. Default: 1 MiB. */
   readonly appendBytesMax: number;
-  /** The size of the entries that are proposed but not committed. */
+  /** The size of the entries that are proposed but not committed. Default: 64 MiB. */
   readonly uncommittedBytesMax: number;
   /**
    * The size above which the log is compacted even if a lagging member still needs the entries. That member then
    * receives a snapshot, and during the transfer the log may grow to between two and eight times this size. -1 keeps
-   * the log for all members, however large it grows. Must be at least four WAL segments.
+   * the log for all members, however large it grows. Must be at least four WAL segments. Default: 512 MiB.
    */
   readonly maxLogBytes: number;
-  /** Like `maxLogBytes`, but counted in entries. -1 means no limit. */
+  /** Like `maxLogBytes`, but counted in entries. -1 means no limit. Default: -1. */
   readonly maxLogEntries: number;
   /**
    * The amount of recent log that is kept for lagging members when `maxLogBytes` forces a compaction. Capped at half of
-   * `maxLogBytes`.
+   * `maxLogBytes`. Default: 64 MiB.
    */
   readonly trailingLogBytes: number;
   /**
    * The rate at which a lagging follower may close its gap to the end of the log, so that catching up does not slow
-   * down clients. Does not apply while the follower is needed for a quorum.
+   * down clients. Does not apply while the follower is needed for a quorum. Default: 8 MiB per second.
    */
   readonly catchUpBytesPerSecondMax: number;
-  /** The rate at which snapshots are sent, in total to all followers. */
+  /** The rate at which snapshots are sent, in total to all followers. Default: 32 MiB per second. */
   readonly snapshotBytesPerSecondMax: number;
-  /** The number of snapshots that are sent concurrently. */
+  /** The number of snapshots that are sent concurrently. Default: 2. */
   readonly snapshotStreamsMax: number;
-  /** Entries are applied in bulk: once `applyLagBytesMax` bytes are waiting, or the oldest has waited `applyIdleMs`. */
+  /**
+   * Entries are applied in bulk once this many bytes are waiting, or after `applyIdleMs`. Default: 4 MiB, or 256 KiB
+   * for a `shared` store.
+   */
   readonly applyLagBytesMax: number;
+  /** The longest time that an entry waits to be applied in bulk. Default: 50 ms. */
   readonly applyIdleMs: number;
   /**
    * How long messages to followers that are not needed for a quorum are delayed, to batch them. Zero disables the
-   * delay.
+   * delay. Default: 5 ms.
    */
   readonly followerDelayMs: number;
-  /** How long a node may be unreachable before its shards are moved to other nodes. */
+  /** How long a node may be unreachable before its shards are moved to other nodes. Default: 600,000 ms. */
   readonly replaceAfterMs: number;
-  /** How long a shard's load must exceed the limit before the shard is split. */
+  /** How long a shard's load must exceed the limit before the shard is split. Default: 60,000 ms. */
   readonly splitAfterMs: number;
 }
 

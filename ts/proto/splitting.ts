@@ -22,6 +22,7 @@ export const SPLIT_LIMIT_MAX = 2 ** 50;
 export interface ExceededLimit {
   /** Which limit was exceeded. */
   readonly by: keyof SplitLimits;
+  /** The value of that limit, in the unit of {@link SplitLimits}. */
   readonly limit: number;
 }
 

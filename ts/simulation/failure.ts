@@ -18,18 +18,20 @@ export type SimulationCheck = 'threw' | 'invariant' | 'determinism' | 'snapshot'
  *
  * @example
  * try {
- *   await simulate(options);
+ *   await simulate({ seed: 1, stateMachine: () => new Counter(), command: () => '1' });
  * } catch (error) {
  *   if (error instanceof SimulationFailure) console.error(error.check, error.seed);
  * }
  */
 export class SimulationFailure extends Error {
+  /** Always `'SimulationFailure'`. */
   override readonly name = 'SimulationFailure';
   /** The check that failed. */
   readonly check: SimulationCheck;
   /** The seed of the failed run. Pass it as the `seed` option to reproduce the failure. */
   readonly seed: number;
 
+  /** @internal */
   constructor(check: SimulationCheck, description: string, seed: number, cause?: unknown) {
     super(
       `${check}: ${description}\n  to reproduce, run again with seed: ${seed}`,

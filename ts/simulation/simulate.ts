@@ -30,7 +30,7 @@ const RECOVERY_TIMEOUT_MS = 120_000;
  *     seed,
  *     stateMachine: () => new Counter(),
  *     command: (random) => String(random.below(100)),
- *     query: () => 'sum',
+ *     query: () => 'sum' as const,
  *     invariant: (counter) => counter.sum >= 0,
  *   });
  * }

@@ -48,8 +48,6 @@ export interface ReplicatedStateMachineEvents extends Pick<StoreEvents, 'leader'
 /** The methods that list and change the nodes of a replicated state machine's cluster. See {@link Cluster}. */
 export type ClusterMembership = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
 
-type Listener<N extends keyof ReplicatedStateMachineEvents> = (...args: ReplicatedStateMachineEvents[N]) => void;
-
 const SNAPSHOT_AFTER_BYTES = 16 * MiB;
 const CHUNK_BYTES = 256 * KiB;
 const RANDOM_RANGE = 2 ** 48 - 1;
@@ -286,19 +284,28 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * @example
    * counter.on('failed', (error) => console.error(error));
    */
-  on<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+  on<N extends keyof ReplicatedStateMachineEvents>(
+    event: N,
+    listener: (...args: ReplicatedStateMachineEvents[N]) => void,
+  ): this {
     this.#events.on(event, listener);
     return this;
   }
 
   /** Adds a listener that is removed after its first call. */
-  once<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+  once<N extends keyof ReplicatedStateMachineEvents>(
+    event: N,
+    listener: (...args: ReplicatedStateMachineEvents[N]) => void,
+  ): this {
     this.#events.once(event, listener);
     return this;
   }
 
   /** Removes a listener that was added with `on` or `once`. */
-  off<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
+  off<N extends keyof ReplicatedStateMachineEvents>(
+    event: N,
+    listener: (...args: ReplicatedStateMachineEvents[N]) => void,
+  ): this {
     this.#events.off(event, listener);
     return this;
   }

@@ -18,7 +18,7 @@ import type { CallOptions } from '../client/key-value.js';
  *   apply(commands: readonly Uint8Array[]) {
  *     return commands.map((command) => (this.sum += Number(Buffer.from(command).toString())));
  *   }
- *   query() {
+ *   query(_query: 'sum') {
  *     return this.sum;
  *   }
  *   snapshot() {

@@ -10,7 +10,7 @@ import type { EngineOptions } from './native.js';
 export interface StorageTuning {
   /**
    * The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. Log compaction deletes
-   * whole segments. Default: 64 MiB.
+   * whole segments. Default: 64 MiB. A `shared` store defaults to the minimum, about 8 MiB.
    */
   readonly segmentBytes: number;
   /** The size of the recent log records that are cached in memory for replication and apply. Default: 64 MiB. */
@@ -58,12 +58,13 @@ export interface StorageTuning {
    */
   readonly responsesBytesMax: number;
   /**
-   * The store is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB.
+   * The store is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB. A
+   * `shared` store defaults to 1 MiB.
    */
   readonly flushLogBytes: number;
   /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
   readonly readSnapshotsMax: number;
-  /** The time after which a scan's unused RocksDB snapshot is released. Default: 10 minutes. */
+  /** The time in milliseconds after which a scan's unused RocksDB snapshot is released. Default: 10 minutes. */
   readonly readSnapshotIdleMs: number;
 }
 

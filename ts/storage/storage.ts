@@ -27,6 +27,7 @@ import type { StateMachine } from './state-machine.js';
 export type GroupRecovery = Readonly<EngineGroup>;
 export type LogDamage = Readonly<EngineDamage>;
 export type StorageIdentity = Readonly<EngineIdentity>;
+/** The storage engine's counters and gauges. */
 export type StorageStats = Readonly<EngineStats>;
 /** A checksum of a group's applied state, for comparing replicas. */
 export type StorageDigest = Readonly<EngineDigest>;

@@ -4,8 +4,9 @@ export interface TlsStatus {
   readonly name: string;
   /** The earliest expiry in the certificate chain, in ISO 8601 format. */
   readonly expiresAt: string;
-  /** Whether plaintext connections are also accepted. `plainConnections` is the number that are open. */
+  /** Whether plaintext connections are also accepted. */
   readonly optional: boolean;
+  /** The number of open plaintext connections. */
   readonly plainConnections: number;
   /** The reason why the files on disk could not be loaded, while the previous certificates remain in use. */
   readonly problem?: string;

@@ -34,7 +34,11 @@ export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
 export type { Configuration, ShardInfo } from './placement.js';
 
-type LeadOptions = CallOptions & { readonly shard?: number | undefined };
+/** Options for {@link Cluster.lead}. */
+export type LeadOptions = CallOptions & {
+  /** Makes the node the preferred leader of this shard. Default: leadership of the meta group is transferred. */
+  readonly shard?: number | undefined;
+};
 
 /**
  * Administers a cluster: its nodes, and the placement of its shards. Available as `store.cluster` and `client.cluster`.
@@ -171,6 +175,9 @@ export interface Cluster {
    * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
   setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits>;
+
+  /** @internal */
+  join: ClusterAdmin['join'];
 }
 
 /** Implements {@link Cluster} by sending membership and placement requests. */

@@ -93,6 +93,7 @@ export interface Users {
    * @param tokenId - The token's `id`, as returned by `issue` or `list`; not the secret.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user or the token does not exist.
    * @example
+   * const { id } = await client.users.issue('billing');
    * await client.users.revoke('billing', id);
    */
   revoke(name: string, tokenId: string, options?: CallOptions): Promise<void>;

@@ -5,6 +5,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { StorageStats } from '../../storage/index.js';
 import type { TlsStatus } from '../../tls/status.js';
 
+/** A point-in-time copy of a histogram. */
 export interface HistogramSnapshot {
   /** Upper bounds, ascending. */
   readonly bounds: readonly number[];
@@ -13,7 +14,9 @@ export interface HistogramSnapshot {
    * bucket.
    */
   readonly counts: readonly number[];
+  /** The sum of all observations. */
   readonly sum: number;
+  /** The number of observations. */
   readonly count: number;
 }
 
@@ -72,15 +75,25 @@ export class Counters {
   }
 }
 
+/** The traffic between this node and one peer. The counts are cumulative. */
 export interface PeerMetrics {
+  /** The peer's node id. */
   readonly id: ReplicaId;
+  /** Whether the peer is connected. */
   readonly connected: boolean;
+  /** The frames sent to the peer. */
   readonly sentFrames: number;
+  /** The bytes sent to the peer. */
   readonly sentBytes: number;
+  /** The frames received from the peer. */
   readonly receivedFrames: number;
+  /** The bytes received from the peer. */
   readonly receivedBytes: number;
+  /** The messages that were dropped because the peer was disconnected or its queue was full. */
   readonly droppedMessages: number;
+  /** The malformed frames received from the peer. */
   readonly invalidFrames: number;
+  /** The connections with the peer that were refused. */
   readonly refused: number;
 }
 
@@ -89,23 +102,35 @@ export interface PeerMetrics {
  * leader, indexes and revision are those of the meta group, the Raft group to which all nodes belong.
  */
 export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
+  /** This node's role, such as `'leader'` or `'follower'`. */
   readonly role: string;
+  /** The current Raft term. */
   readonly term: number;
+  /** The leader's node id, or 0 if no leader is known. */
   readonly leader: ReplicaId;
+  /** The index of the last log entry that is known to be committed. */
   readonly commitIndex: number;
+  /** The index of the last applied log entry. */
   readonly appliedIndex: number;
+  /** The index of the last entry in this node's log. */
   readonly lastIndex: number;
+  /** The revision of the last applied write. */
   readonly revision: number;
   /** The number of shards that have an initialized replica on this node. */
   readonly shardReplicas: number;
+  /** The number of shards that this node leads. */
   readonly shardsLed: number;
   /** The number of local replicas that have no known leader or lag behind it. */
   readonly shardsBehind: number;
   /** The number of local shards that have no known leader. Zero until the store is first split. */
   readonly shardsLeaderless: number;
+  /** The size of the log on disk. */
   readonly logBytes: number;
+  /** The size of the store on disk. */
   readonly storeBytes: number;
+  /** The log bytes that are not yet durable. */
   readonly queuedBytes: number;
+  /** One while the disk is full. */
   readonly diskFull: 0 | 1;
   /** One while the node is repairing a corrupt log and does not vote. */
   readonly logDamaged: 0 | 1;
@@ -113,43 +138,58 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly syncPendingSeconds: number;
   /** Cumulative: the time that the event loop has spent spinning instead of sleeping. */
   readonly busyPollSeconds: number;
-  /**
-   * Cumulative: the log entries proposed on this node. The next three fields count their batches, commands and bytes.
-   */
+  /** Cumulative: the log entries proposed on this node. */
   readonly proposals: number;
+  /** Cumulative: the batches in the proposed entries. */
   readonly proposedBatches: number;
+  /** Cumulative: the commands in the proposed entries. */
   readonly proposedCommands: number;
+  /** Cumulative: the bytes in the proposed entries. */
   readonly proposedBytes: number;
-  /** Cumulative since the process started, as are the following counts up to `rejected`. */
+  /** Cumulative: the log entries committed. */
   readonly committedEntries: number;
+  /** Cumulative: the log entries applied. */
   readonly appliedEntries: number;
+  /** Cumulative: the leader changes in all shards on this node. */
   readonly leaderChanges: number;
+  /** Cumulative: the read batches. */
   readonly reads: number;
+  /** Cumulative: the keys read, excluding scans. */
   readonly readKeys: number;
-  /** The number of ReadIndex requests. Each confirms a batch of linearizable reads. */
+  /** Cumulative: the ReadIndex requests. Each confirms a batch of linearizable reads. */
   readonly readIndexRounds: number;
+  /** Cumulative: the scan pages. */
   readonly scans: number;
+  /** Cumulative: the frames forwarded to a leader. */
   readonly forwarded: number;
+  /** Cumulative: the frames that other nodes forwarded to this node. */
   readonly forwardsReceived: number;
+  /** Cumulative: the rejected requests, by error code. */
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
+  /** The proposed batches that await a response. */
   readonly proposalsInFlight: number;
   /**
    * The two-phase commit steps of cross-shard transactions in flight. The transactions themselves count in
    * `proposalsInFlight`.
    */
   readonly txnStepsInFlight: number;
+  /** The read batches that await a response. */
   readonly readsWaiting: number;
   /** The watches and lock waiters on this node. A watch counts once for each of its shards. */
   readonly watchers: number;
+  /** The request frames that wait for a leader to be known. */
   readonly framesWaitingForLeader: number;
+  /** The forwarded frames that await a response. */
   readonly forwardsPending: number;
   /** The latency from proposal to response. */
   readonly commitSeconds: HistogramSnapshot;
   /** The number of commands per log entry. */
   readonly batchCommands: HistogramSnapshot;
+  /** The traffic to and from each other node. */
   readonly peers: readonly PeerMetrics[];
   /** Absent without TLS. */
   readonly tls?: TlsStatus;
+  /** The storage engine's statistics. Undefined if the node is closing or has failed. */
   readonly storage: StorageStats | undefined;
 }
 

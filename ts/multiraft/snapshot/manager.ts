@@ -55,14 +55,23 @@ export interface SnapshotManagerOptions {
 
 /** Snapshot metrics: the replica's latest snapshot, and the totals of all replicas since the process started. */
 export interface SnapshotCounts {
+  /** The log index of the latest snapshot, or 0 if there is none. */
   readonly snapshotIndex: number;
+  /** The size of the latest snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
+  /** The number of snapshots that are being sent. */
   readonly snapshotStreams: number;
+  /** One while a snapshot is being installed. */
   readonly snapshotInstalling: 0 | 1;
+  /** Cumulative: the snapshots created. */
   readonly snapshotsCreated: number;
+  /** Cumulative: the snapshots sent to other nodes. */
   readonly snapshotsSent: number;
+  /** Cumulative: the snapshots received and installed. */
   readonly snapshotsInstalled: number;
+  /** Cumulative: the snapshot bytes sent. */
   readonly snapshotSentBytes: number;
+  /** Cumulative: the snapshot bytes received. */
   readonly snapshotReceivedBytes: number;
 }
 
