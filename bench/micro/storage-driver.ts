@@ -76,7 +76,7 @@ export class StorageDriver {
     return this.#waitUntil(() => this.storage.poll().durableSeq >= walSequence);
   }
 
-  /** Resolves when all entries up to `index` are applied to RocksDB. */
+  /** Resolves when all entries up to `lastIndex` are applied to RocksDB. */
   async apply(lastIndex: number): Promise<void> {
     const { stateMachine } = this.storage;
     if (!stateMachine.apply(GROUP, lastIndex, true, true))

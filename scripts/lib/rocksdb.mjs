@@ -48,7 +48,7 @@ function flags({ rocksdb, lz4, zstd }) {
         ];
   const defines = [
     'NDEBUG=1',
-    'NPERF_CONTEXT', // counters that nobody reads, at the cost of a thread-local look-up in each comparison of keys
+    'NPERF_CONTEXT', // disables unused counters, which cost a thread-local lookup in each key comparison
     'LZ4=1',
     'ZSTD=1',
     'HAVE_ALIGNED_NEW',
@@ -57,7 +57,7 @@ function flags({ rocksdb, lz4, zstd }) {
     'ROCKSDB_LIB_IO_POSIX',
     ...platform,
   ];
-  const folders = [join(rocksdb, 'rocksdb/include'), join(rocksdb, 'rocksdb'), rocksdb, lz4, zstd];
+  const includeDirs = [join(rocksdb, 'rocksdb/include'), join(rocksdb, 'rocksdb'), rocksdb, lz4, zstd];
   return [
     '-ffunction-sections',
     '-fdata-sections',
@@ -68,7 +68,7 @@ function flags({ rocksdb, lz4, zstd }) {
     '-include',
     'cstdint',
     ...defines.map((name) => `-D${name}`),
-    ...folders.map((folder) => `-I${folder}`),
+    ...includeDirs.map((dir) => `-I${dir}`),
   ];
 }
 
@@ -76,11 +76,11 @@ function flags({ rocksdb, lz4, zstd }) {
 async function sourceDirectories() {
   const args = ['metadata', '--format-version', '1', '--locked'];
   const metadata = JSON.parse(/^\{".*/m.exec(await run('cargo', args))[0]);
-  const folder = (name) => dirname(metadata.packages.find((each) => each.name === name).manifest_path);
+  const crateDir = (name) => dirname(metadata.packages.find((each) => each.name === name).manifest_path);
   return {
-    rocksdb: folder('librocksdb-sys'),
-    lz4: join(folder('lz4-sys'), 'liblz4/lib'),
-    zstd: join(folder('zstd-sys'), 'zstd/lib'),
+    rocksdb: crateDir('librocksdb-sys'),
+    lz4: join(crateDir('lz4-sys'), 'liblz4/lib'),
+    zstd: join(crateDir('zstd-sys'), 'zstd/lib'),
   };
 }
 

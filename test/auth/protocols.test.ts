@@ -141,7 +141,11 @@ authNodeTest(
       join: node.peerAddress,
       joinToken: valid.admin,
     });
-    assert.ok(node.logLines.some(({ action, user, protocol }) => action === 'nodes.join' && user === 'admin' && protocol === 'peer'));
+    assert.ok(
+      node.logLines.some(
+        ({ action, user, protocol }) => action === 'nodes.join' && user === 'admin' && protocol === 'peer',
+      ),
+    );
     assert.ok(!JSON.stringify(node.logLines).includes(valid.admin));
   },
 );

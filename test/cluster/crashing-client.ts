@@ -1,4 +1,5 @@
-// A client process that kills itself while many transfers are in flight. Its arguments are the cluster's endpoints.
+// A client process for transactions.test.ts. It kills itself while many bank transfers (see support/bank.ts) are in
+// flight. Its arguments are the cluster's endpoints.
 import { Client } from '../../ts/client.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { transfer } from '../support/bank.js';
@@ -13,7 +14,7 @@ await Promise.all(
   Array.from({ length: CALLERS }, async () => {
     for (;;) {
       await transfer(kv, prng, 'a/dying');
-      // Wait two turns, so that the next transfers have been sent.
+      // Wait two event-loop iterations, so that the next transfers have been sent.
       if (++completed === TRANSFERS_BEFORE_CRASH)
         setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
     }

@@ -1,3 +1,4 @@
+// Tests a cluster of three real processes against full disks, wiped data directories, corrupt logs and log compaction.
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

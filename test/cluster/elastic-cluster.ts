@@ -14,6 +14,7 @@ const WRITERS = 16;
 export class ElasticCluster {
   readonly #rootDir: string;
   readonly #servers = new Map<number, ServerProcess>();
+  /** The client port and the peer port of each node. */
   readonly #ports = new Map<number, readonly [number, number]>();
 
   constructor(rootDir: string) {

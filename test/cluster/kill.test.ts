@@ -1,3 +1,5 @@
+// Kills, pauses and partitions the nodes of a real three-process cluster, and makes their disks fail, while clients
+// write.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { eraft } from '../support/cli.js';
@@ -16,7 +18,8 @@ async function withClusterUnderLoad(
   const cluster = await ProcessCluster.start(options);
   try {
     await cluster.leader();
-    // An uninitialized node votes only after it has contacted both peers, so inject no fault until every node serves.
+    // A node with a new data directory votes only after it has contacted both peers. A fault before that could block
+    // elections, so wait until every node serves a read.
     for (const endpoint of cluster.endpoints) {
       const response = await fetch(`http://${endpoint}/v1/kv/absent?timeout=30000`);
       assert.equal(response.status, 404, await response.text());

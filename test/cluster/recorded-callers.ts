@@ -18,8 +18,8 @@ interface Caller {
 }
 
 /**
- * Runs a workload on real clients, and records every call and result in a history. Each caller has one call in flight
- * at a time.
+ * Runs a workload on real clients, and records every call and result in a history for the linearizability checker. A
+ * caller is a sequential loop with one call in flight at a time. Several callers share a client.
  */
 export class RecordedCallers {
   readonly #callers: readonly Caller[];

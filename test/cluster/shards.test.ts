@@ -6,7 +6,9 @@ import type { Client, ShardInfo } from '../../ts/client.js';
 import type { AppendWorkload } from './append-workload.js';
 import { withClusterUnderLoad } from './elastic-cluster.js';
 
-/** These split keys give each shard the keys of two of the sixteen writers. */
+/**
+ * The writers use the keys `writer-0` to `writer-15`. In string order, these split keys give each shard two of them.
+ */
 const SPLIT_KEYS = ['1', '11', '13', '15', '3', '5', '7'].map((digits) => `writer-${digits}`);
 
 /** Waits, under load, until every shard has three voters and no learners, and satisfies `predicate`. */

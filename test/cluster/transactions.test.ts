@@ -1,5 +1,5 @@
 // Checks cross-shard transactions for the classic isolation anomalies, with real processes, while leaders are killed
-// and shards split and move.
+// and shards split and move. The transfers are those of support/bank.ts: the balances must always sum to 0.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';

@@ -1,4 +1,5 @@
-// Performs the rolling upgrade that docs/upgrades.md describes.
+// Performs the rolling upgrade that docs/upgrades.md describes. The feature level is like etcd's cluster version: it
+// rises once all nodes run the new version, and from then on the old version must refuse to start.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -70,6 +71,7 @@ test(
             .slice(2 + cluster.ids.length);
         const [pendingUpgradeWarning = ''] = await statusWarnings();
         assertMentions(pendingUpgradeWarning, VERSION);
+        // The warning names the next feature level, and the node that still runs the old version.
         assert.deepEqual(numbersIn(pendingUpgradeWarning).slice(0, 2), [oldLevel + 1, leader]);
 
         await runCli('node', 'lead', String(firstFollower));

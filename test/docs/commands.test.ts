@@ -1,5 +1,6 @@
 // Runs every command and program in the documentation against real processes, except those that not-run.ts lists with a
-// reason.
+// reason. Each page has a doc test in pages/, which takes the page's code snippets one by one and runs them. A runnable
+// snippet that no doc test takes fails the page.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { assertOptionsExist, isCommandSynopsis, isKnownOption, optionsIn } from '../support/documented-names.js';
@@ -21,6 +22,7 @@ const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL_SNIPPETS = [...SNIPPETS.values()].flat();
 /** These pages mention options of the benchmarks and the simulator, which the CLI does not have. */
 const PAGES_ABOUT_OTHER_PROGRAMS = /^docs\/(benchmarks|design[\w-]*)\.md/;
+/** Options that pages may mention although the CLI does not declare them: `--help`, and those of other programs. */
 const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external', '--cacert'];
 
 function matchCommand({ kind, text }: Snippet, pattern: RegExp): string[] | null {

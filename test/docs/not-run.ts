@@ -24,6 +24,7 @@ function assertHasScript(name: string): void {
 
 /** Asserts that `program` accepts the options in `line`. `--help` makes it exit after parsing them. */
 async function assertAcceptsOptions(program: string, line: string): Promise<void> {
+  // Remove synopsis notation: brackets, `|alternatives`, and options with an upper-case placeholder.
   const args = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
   const { stdout } = await promisify(execFile)(process.execPath, [program, ...args, '--help'], { cwd: ROOT });
   for (const option of optionsIn(line))
@@ -47,7 +48,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
     reason:
-      'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
+      'these scripts rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
     check: assertHasScript,
   },
   {

@@ -109,13 +109,14 @@ export class Sandbox implements AsyncDisposable {
 
   constructor() {
     mkdirSync(join(this.#projectDir, 'node_modules/.bin'), { recursive: true });
-    // For the other packages that examples import.
+    // Makes the repository's other dependencies available to the examples.
     symlinkSync(join(ROOT, 'node_modules'), join(this.#dir, 'node_modules'));
     symlinkSync(ROOT, join(this.#projectDir, 'node_modules/eraft'));
     symlinkSync(CLI_PATH, join(this.#projectDir, 'node_modules/.bin/eraft'));
     chmodSync(CLI_PATH, 0o755); // as `npm install` would
     this.writeFile('package.json', '{}');
     this.writeFile('../.curlrc', 'silent\nshow-error\nfail\n'); // makes curl fail on HTTP error statuses
+    // New user, network, mount and PID namespaces, in which bash runs as root and as process 1.
     this.#initProcess = this.#spawn('unshare', '-rnmpf', '--kill-child', 'bash');
     this.#initExited = once(this.#initProcess, 'exit');
     const setUp = 'mount -t proc proc /proc && ip link add lan up type bridge';
@@ -127,7 +128,7 @@ export class Sandbox implements AsyncDisposable {
   #spawn(executable: string, ...args: string[]): ChildProcessWithoutNullStreams {
     const PATH = `${this.#projectDir}/node_modules/.bin:${dirname(process.execPath)}:${process.env.PATH}:/usr/sbin:/sbin`;
     const env = { PATH, HOME: this.#dir, npm_config_update_notifier: 'false', npm_config_offline: 'true' };
-    // detached, so that bash's job control cannot take over the terminal
+    // Detach the process, so that bash's job control cannot take over the terminal.
     return spawn(executable, args, { env, detached: true });
   }
 

@@ -47,6 +47,7 @@ export function snippetsOf(path: string): Snippet[] {
   for (const { type, info, content, children, map } of new MarkdownIt().parse(readText(path), {})) {
     if (map !== null) location = `${path}:${map[0] + 1}`;
     for (const { content: text } of children?.filter((child) => child.type === 'code_inline') ?? []) {
+      // Inline code that repeats an earlier snippet only refers to it, so it is not run again.
       const isRepeated = snippets.some((snippet) => snippet.text === text);
       add(COMMAND_START.test(text) && !isCommandSynopsis(text) && !isRepeated ? 'command' : 'name', text);
     }

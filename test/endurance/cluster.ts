@@ -101,7 +101,10 @@ export class EnduranceCluster {
     await promisify(execFile)(process.execPath, [this.executable, ...args], { env: cleanEnvironment() });
   }
 
-  /** Activates one of the faults of disk-faults.c, and returns a function that heals it. */
+  /**
+   * Activates one of the faults of support/disk-faults.c, and returns a function that heals it. `cut` partitions the
+   * node from all peers, and `cut-N` breaks its connections to port N.
+   */
   injectFault({ port }: Machine, fault: 'cut' | `cut-${number}` | 'full' | 'stall'): () => void {
     const path = this.#path(`faults-${port}.${fault}`);
     writeFileSync(path, '');

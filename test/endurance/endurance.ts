@@ -1,4 +1,5 @@
-// The endurance test: five nodes with eight shards serve continuous workloads while faults are injected one at a time.
+// The endurance test: five nodes with eight shards serve continuous workloads while events (faults and maintenance
+// operations, see events.ts) happen one at a time.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { readdirSync } from 'node:fs';
@@ -42,6 +43,7 @@ export interface ResourceSample {
   readonly clientRssBytes: number;
 }
 
+/** The number of clients that run workloads. One more client is opened for administration. */
 const CLIENTS = 3;
 
 /**

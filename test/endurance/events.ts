@@ -39,6 +39,9 @@ export async function waitUntilHealthy({ cluster, operator }: EventContext): Pro
   }
 }
 
+/**
+ * Returns an event that injects one fault of support/disk-faults.c and heals it later. `cut` is a network partition.
+ */
 const faultEvent =
   (fault: 'cut' | 'full' | 'stall') =>
   async (context: EventContext, machine: Machine): Promise<void> => {

@@ -37,6 +37,7 @@ export class Workloads {
 
   constructor(prng: Prng) {
     this.#prng = prng;
+    // No such event is emitted, but `once` rejects when `#fail` emits 'error'.
     this.failed = once(this.#events, 'never') as Promise<never>;
   }
 
@@ -63,6 +64,7 @@ export class Workloads {
 
   /** Resolves when each counter has advanced and its watcher has received the change. */
   async waitForProgress(): Promise<void> {
+    // Wait for two increments, because the first may have been applied before this call.
     await this.#waitForWatchers(this.acknowledgedCounts.map((count) => count + 2));
   }
 
@@ -146,7 +148,10 @@ export class Workloads {
     this.#transfers++;
   }
 
-  /** Checks that the lock has one holder at a time, and that fencing tokens increase. */
+  /**
+   * Checks that the lock has one holder at a time, and that its fencing token (the revision at which it was acquired)
+   * increases.
+   */
   async #checkLock(kv: TextKeyValue): Promise<void> {
     await using lock = await kv.lock(LOCK_KEY, { ttlMs: 30_000 });
     assert.ok(

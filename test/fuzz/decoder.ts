@@ -48,6 +48,7 @@ export const CORPUS_ENTRIES = [...readText('test/fuzz/corpus.txt').matchAll(/^([
 
 const OUTPUT_SLACK_BYTES = 1024;
 const OUTPUT_GROWTH_MAX = 16;
+/** Placed before and after an input. A decoder that reads outside the input then returns a different result. */
 const GUARD_BYTES = Buffer.alloc(64, 0xee);
 
 /**
@@ -94,6 +95,7 @@ export function streamDecoder<T>(
   return {
     decode: (input) => read([input]),
     async check(value, input) {
+      // Derive a chunk size of 1 to 29 bytes from the input, so that a failure can be reproduced.
       const size = 1 + (input.reduce((sum, byte) => sum + byte, 0) % 29);
       const chunks = Array.from({ length: Math.ceil(input.length / size) }, (_, i) =>
         Buffer.from(input.subarray(i * size, (i + 1) * size)),

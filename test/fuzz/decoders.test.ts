@@ -46,6 +46,7 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
   }
 });
 
+/** Faulty decoders, each with the message that the fuzzer must report for it. */
 const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
   [/RangeError/, { decode: (input) => input.length > 0 && input.readUInt8(input[0]) }],
   [/OutputTooLarge/, { decode: (input) => Buffer.alloc(100 * (input[0] ?? 0)) }],

@@ -65,5 +65,6 @@ function describeFinding(output: string, program: string): string {
   const names = /^decoders: (.+)/m.exec(output)?.[1]?.split(' ') ?? [];
   const input = readFileSync(file);
   const cause = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];
+  // The first byte of an input selects the decoder, and the rest is passed to it.
   return `${cause}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nto run only this input: ${program} ${file}`;
 }

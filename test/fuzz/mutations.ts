@@ -10,6 +10,7 @@ const DICTIONARY = [
   ' ',
   '',
 ].map((word) => Buffer.from(word, 'latin1'));
+/** Matches a JSON string, a flat array or object, or a word or number. */
 const TOKEN = /"[^"]*"|\[[^[\]]*\]|\{[^{}]*\}|-?\w+/g;
 const EMPTY = Buffer.alloc(0);
 
@@ -35,6 +36,9 @@ export function mutate(input: Buffer, seed: number, corpus: readonly Buffer[], i
   return randomInt(4) === 0 ? mutateOnce(mutateOnce(input)) : mutateOnce(input);
 }
 
+/**
+ * Overwrites 1, 2 or 4 aligned bytes with a little-endian number: a small one, a power of two, or a power of two - 1.
+ */
 function overwriteNumber(input: Buffer, offset: number, randomInt: RandomInt): Buffer {
   const bytes = Buffer.from(input);
   const width = 1 << randomInt(3);

@@ -8,6 +8,7 @@ export interface FuzzResult extends FuzzCounts {
   readonly findings: readonly string[];
 }
 
+/** The parameters of a fuzzing run. A target is a named set of decoders, and `executions` is the number of inputs. */
 export interface FuzzRun {
   readonly target: string;
   readonly seed: number;

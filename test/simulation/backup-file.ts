@@ -1,4 +1,7 @@
-// An independent parser for backup files, written from docs/snapshot-format.md.
+// An independent parser for backup files, written from docs/snapshot-format.md, which lists all offsets.
+//
+// A backup is a sequence of snapshot files, one per shard. A snapshot file has a header with its key range, chunks of
+// rows (RocksDB key-value pairs), and a trailer.
 import assert from 'node:assert/strict';
 
 export interface BackupEntry {
@@ -13,11 +16,12 @@ const CONF_OFFSET = 128;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
 const DATA_ROW_KIND = 3;
-const KEY_OFFSET = 1; // after the row kind
-const VALUE_OFFSET = 9; // after the version and the revision
+const KEY_OFFSET = 1; // within a row's key, after the row kind
+const VALUE_OFFSET = 9; // within a row's value, after the version and the revision
 
 /**
- * Returns a backup's entries by key. A backup is a sequence of snapshots whose ranges cover all keys without overlap.
+ * Returns a backup's entries by key. The snapshots' ranges must cover all keys without overlap. An empty end key marks
+ * the last one.
  */
 export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
@@ -36,7 +40,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   return entries;
 }
 
-/** Returns the key range of the snapshot that starts at `offset`. */
+/** Returns the key range of the snapshot that starts at `offset`. One u32 packs the two keys' lengths, 15 bits each. */
 function readKeyRange(file: Buffer, offset: number): { readonly start: string; readonly end: string } {
   const lengths = file.readUInt32LE(offset + BOUND_LENGTHS_OFFSET);
   const startAt = offset + CONF_OFFSET + file.readUInt32LE(offset + CONF_LENGTH_OFFSET);
@@ -47,7 +51,11 @@ function readKeyRange(file: Buffer, offset: number): { readonly start: string; r
   };
 }
 
-/** Adds the rows of the snapshot at `from` to `entries`. Returns the offset of the snapshot's end. */
+/**
+ * Adds the rows of the snapshot at `snapshotStart` to `entries`. Returns the offset of the snapshot's end.
+ *
+ * A chunk header has the compression type at byte 8 (1 is LZ4), the raw length at 16 and the stored length at 20.
+ */
 function readSnapshotFile(file: Buffer, from: number, entries: Map<string, BackupEntry>): number {
   assert.equal(file.toString('latin1', from, from + 8), 'ERAFTSNP');
   let offset = from + file.readUInt32LE(from + HEADER_BYTES_OFFSET);
@@ -62,6 +70,7 @@ function readSnapshotFile(file: Buffer, from: number, entries: Map<string, Backu
   return offset + TRAILER_BYTES;
 }
 
+/** Adds the rows that hold client data to `entries`. A row is `key length u32, value length u32, key, value`. */
 function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
   for (let offset = 0; offset < rows.length; ) {
     const keyEnd = offset + 8 + rows.readUInt32LE(offset);

@@ -1,5 +1,8 @@
 // The simulated network between clients and nodes. A WebSocket delivers whole messages in order. An HTTP connection
 // carries one request.
+//
+// A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it. In the trace (the run's event
+// log), nodes have positive ids and clients negative ones.
 import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
@@ -38,7 +41,7 @@ export class ClientNetwork {
   /** The node that most recently had each address. */
   readonly #lastNodeByAddress = new Map<string, SimulatedNode>();
   readonly #partitions = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
-  /** The header of the last batch that any client sent in a session. Used by the fault that guesses session ids. */
+  /** The header of the last batch of writes that any client sent in a session. The `guess-session` fault uses it. */
   lastBatch: BatchSummary | null = null;
   readonly #connections = new Set<SimulatedConnection>();
   readonly #listeners = new WeakMap<ProcessClock, SimulatedListeners>();
@@ -234,7 +237,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
 const ABNORMAL_CLOSURE = 1006;
 
-/** The server's side of a WebSocket, as the connection layer sees it. */
+/** The server's side of a WebSocket, as the real server code (`ConnectionHub`) sees it. */
 class ServerEnd implements BackendSocket {
   readonly remote: string;
   /** Bytes that were sent but have not reached the client yet. */

@@ -1,5 +1,5 @@
-// A cluster that runs in one process and in virtual time. Its nodes use the real storage engine in stepped mode, on
-// in-memory disks.
+// A cluster that runs in one process and in virtual time. Its nodes use the real storage engine on in-memory disks, in
+// stepped mode: the engine has no threads, and the simulator triggers each unit of its work.
 import type { KvNode, KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
@@ -12,8 +12,11 @@ export interface ClusterOptions {
   readonly ids: readonly number[];
   readonly random: () => number;
   readonly options?: Partial<KvNodeOptions>;
+  /** The size of the table of client sessions. */
   readonly sessionsMax?: number;
+  /** Returns the speed of a node's clock relative to virtual time. Default: 1. */
   readonly clockRateOf?: (id: number) => number;
+  /** Draws the duration of one unit of disk work on a node. */
   readonly diskMs?: (id: number) => number;
   readonly observer?: NodeObserver;
 }
@@ -23,6 +26,7 @@ let clusterCount = 0;
 export class Cluster implements AsyncDisposable {
   readonly time = new VirtualTime();
   readonly random: () => number;
+  /** The in-memory network between the nodes. */
   readonly hub: MemoryHub;
   #nodes: readonly SimulatedNode[];
   #nodesCreated = 0;
@@ -55,7 +59,7 @@ export class Cluster implements AsyncDisposable {
   /**
    * Adds a node with an empty disk, which sends a join request when it starts.
    *
-   * @param machineId - An unused machine. Default: a new one.
+   * @param machineId - An unused machine, which determines the node's addresses. Default: a new one.
    */
   addJoiningNode(join: NonNullable<KvNodeOptions['join']>, machineId = this.#lastMachineId + 1): SimulatedNode {
     const node = new SimulatedNode(machineId, ++this.#nodesCreated, this.#environment, join);
@@ -111,7 +115,10 @@ export class Cluster implements AsyncDisposable {
     this.node(id).wipe();
   }
 
-  /** Returns the id of a meta group leader that a quorum of the running nodes follows, or 0 if there is none. */
+  /**
+   * Returns the node that leads the meta group (the Raft group with the cluster's metadata), or 0 if no leader has a
+   * quorum of followers among the running nodes in `among`.
+   */
   leader(among: readonly number[] = this.ids): number {
     const rafts = among.flatMap((id) => this.node(id).raft ?? []);
     for (const { id, role, term, conf } of rafts) {

@@ -1,4 +1,7 @@
-// A simulated TCP connection between a client and a node. It delivers in order, and can break silently.
+// A simulated TCP connection between a client and a node. It delivers in order. Once a partition has dropped some of
+// its data, it delivers nothing more.
+//
+// A `ProcessClock` stands for one process: `clock.poll(run)` runs an I/O callback in it.
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { SimulatedNode } from './node.js';
 
@@ -43,7 +46,8 @@ export abstract class SimulatedConnection {
   }
 
   /**
-   * Breaks the connection if the process that accepted it is not that of `currentNode`, which now runs on the machine.
+   * Breaks the connection if the process that accepted it has been replaced. `currentNode` is the node that now runs on
+   * the same machine.
    */
   breakIfRestarted(currentNode: SimulatedNode): void {
     if (this.serverClock !== null && this.serverClock !== currentNode.clock)

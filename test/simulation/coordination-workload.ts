@@ -1,8 +1,11 @@
 // An additional workload of watches, keys with a TTL, and locks. It checks three invariants:
 //
-// - WatchMatchesLog: a watcher receives a contiguous part of each key's changes in the log, and eventually the last one.
+// - WatchMatchesLog: a watcher receives a contiguous part of each key's changes in the log, and eventually the last
+//   one.
 // - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
+//
+// Log time is the clock that the leader stores in each log entry. It decides expiry.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
@@ -16,15 +19,15 @@ import type { TimeStepper } from './time-stepper.js';
 import type { Store } from './workload.js';
 
 /**
- * These keys lie between the main workload's keys, so that splits separate them, but outside the ranges that it
- * deletes.
+ * These keys sort between the keys of the main workload (workload.ts), so that shard splits separate them. They lie
+ * outside the ranges that the main workload deletes.
  */
 const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
 /** Appending this to a key gives a neighboring key in the same shard. */
 const NEIGHBOR_SUFFIX = '!';
 const LOCK_KEY = 'n~lock';
 const TTL_MS_MAX = 600;
-/** The combined clock drift of two processes that a lock tolerates. */
+/** The largest clock drift, as a fraction, at which locks are still expected to be exclusive. */
 const DRIFT_MAX = 0.05;
 
 export interface CoordinationWorkloadDeps {
@@ -40,7 +43,8 @@ type ChangesByKey = Map<string, string>;
 
 export class CoordinationWorkload {
   /**
-   * The number of injected clock jumps. A jump on the leader can expire a lock early, and then only the token protects.
+   * The number of injected clock jumps. A jump on the leader can expire a lock early, so after one only the order of
+   * the fencing tokens is checked.
    */
   clockJumps = 0;
   readonly #deps: CoordinationWorkloadDeps;
@@ -51,8 +55,8 @@ export class CoordinationWorkload {
   /** The changes that each client's current watch has received. */
   readonly #activeWatches = new Map<Store, ChangesByKey>();
   /**
-   * For each read, the revision that it found, and the revision of a write to the neighboring key that completed before
-   * it.
+   * The completed reads. Each follows a write to the neighboring key, whose log time is a lower bound for the time of
+   * the read.
    */
   readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
@@ -111,6 +115,7 @@ export class CoordinationWorkload {
     this.#abort.abort();
   }
 
+  /** May write a random key or change its TTL. Then writes the key's neighbor, and reads the key. */
   async #writeOrRead(store: Store): Promise<void> {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
@@ -213,8 +218,9 @@ function recordChange(changesByKey: ChangesByKey, key: string, revision: number,
 }
 
 /**
- * Computes the expected changes and the live keys from the log. `putTimes` and `expiryTimes` are keyed by key and
- * revision, and hold the log time of each put and the latest expiry time that it ever had.
+ * Computes the expected changes and the live keys from the log. `putTimes` holds the log time of each put, and
+ * `expiryTimes` the latest expiry time that it ever had. Both are keyed by `key revision`. A command's `number` is its
+ * TTL in ms, or 0 for none.
  */
 function replayLog(log: readonly AppliedCommand[]) {
   const changesByKey: ChangesByKey = new Map();

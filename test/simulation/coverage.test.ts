@@ -1,4 +1,5 @@
-// Checks that the simulator reaches specific situations. Each of them was once intended but silently never occurred.
+// Checks that the simulator really reaches specific situations. Each test guards against a past gap, in which a fault
+// was enabled but never had its intended effect.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from './faults/context.js';
@@ -11,7 +12,10 @@ interface Run {
   readonly events: readonly RunEvent[];
 }
 
-/** Runs a seed with these options. Each error code in a line of its log becomes an `error` event. */
+/**
+ * Runs a seed with these `name=value` options (options.ts), and with a single shard unless they override that. Each
+ * error code in the run's log becomes an `error` event.
+ */
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];

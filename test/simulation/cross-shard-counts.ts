@@ -1,4 +1,8 @@
 // Counts the cross-shard operations of a run, to show that the simulator exercises them.
+//
+// In a cross-shard transaction, each participant shard locks and reads its keys (a "prepare" command), and the
+// coordinator shard copies the values into its own log (an "import" command). A prepare without an import belongs to an
+// abandoned attempt.
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { isBackup } from './http-requests.js';
 import type { Input } from './linearizability/history.js';

@@ -1,4 +1,5 @@
-// Tests the model of what a disk must and may contain after a crash.
+// Tests DiskImage, the model of what a disk must and may contain after a crash. Its checks return '' for a legal state,
+// and otherwise a description of the mismatch.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -16,6 +17,7 @@ const header = (index: number, term: number): EntryHeader => ({
 });
 const hardState = (term: number, vote: number): HardState => ({ term, vote, commit: 0 });
 
+/** Returns a recovered log whose entries have the given terms, starting at index 1. */
 function recoveredState(entries: readonly number[], { term, vote }: HardState): RecoveredLog {
   const termRuns = new Float64Array(entries.flatMap((entryTerm, i) => [i + 1, entryTerm]));
   return { term, vote, commit: 0, lastIndex: entries.length, termRuns, compactedIndex: 0, compactedTerm: 0 };

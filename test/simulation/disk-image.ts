@@ -1,5 +1,6 @@
-// A model of one replica's log on disk, built from WAL submissions and durability notifications. It knows the least and
-// the most that a crash may leave.
+// A model of one replica's log on disk, built from its submissions to the write-ahead log (WAL) and from durability
+// notifications. After a crash, the disk must have everything that was reported durable, and may have any prefix of the
+// pending submissions. The invariants check recovery and messages against this model.
 import { decodeSplit } from '../../ts/proto/split-record.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { hex } from './shard-range.js';
@@ -10,9 +11,10 @@ export interface EntryHeader {
   readonly term: number;
   readonly kind: number;
   readonly firstRevision: number;
+  /** The number of commands in the entry. */
   readonly count: number;
   readonly crc: number;
-  /** Set only for a split entry. */
+  /** Set only for an entry that splits the shard, which creates a child group for the upper keys. */
   readonly split?: SplitInfo;
 }
 
@@ -28,11 +30,15 @@ export interface HardState {
   readonly commit: number;
 }
 
+/** One write to the WAL. `walSequence` numbers the writes, and `hardState` is null if the write has none. */
 export interface WalSubmission {
   readonly walSequence: number;
   readonly hardState: HardState | null;
   readonly headers: readonly EntryHeader[];
-  /** The ids of the client batches in the entries, as `session/sequence`. */
+  /**
+   * The ids of the client batches in the entries, as `session/sequence`. A batch is a group of commands that a client
+   * sends together.
+   */
   readonly batches: readonly string[];
 }
 
@@ -47,7 +53,10 @@ export interface RecoveredLog extends HardState {
 
 const EMPTY_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
 
-/** Parses the headers of the records in `slab[start..end)`. See docs/log-format.md. */
+/**
+ * Parses the headers of the records (encoded log entries) in `records[start..end)`. The offsets are those of
+ * docs/log-format.md, "Records". Payloads are padded to a multiple of 8 bytes.
+ */
 export function readEntryHeaders(slab: Uint8Array, start: number, end: number): EntryHeader[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
   const u64 = (offset: number): number =>
@@ -80,7 +89,10 @@ const COMMANDS_RECORD_KIND = 2;
 const SESSION_OFFSET = 24;
 const SEQUENCE_OFFSET = 32;
 
-/** Returns the ids of the batches in these records that belong to a session. Reads them at fixed offsets. */
+/**
+ * Returns the ids of the batches in these records that belong to a session. A record's payload is a series of batches,
+ * each with an 8-byte prefix that starts with its length.
+ */
 export function readBatchIds(slab: Uint8Array, start: number, end: number): string[] {
   const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
   const u64 = (offset: number): number =>
@@ -120,7 +132,7 @@ export class DiskImage {
   #pending: WalSubmission[] = [];
   #pendingSnapshot: EntryHeader[] | null = null;
   /**
-   * True while the replica was created by a split and has no durable write yet. A crash may then leave no trace of it.
+   * True if a split created the replica and none of its writes is durable yet. A crash may then leave no trace of it.
    */
   #isUnsyncedSplitChild = false;
 
@@ -161,7 +173,8 @@ export class DiskImage {
   }
 
   /**
-   * Marks submissions durable up to `walSequence`, and their terms and votes up to `voteSequence`, which may be higher.
+   * Marks the submissions up to `walSequence` as durable. Terms and votes can become durable earlier than entries, so
+   * they are marked up to `voteSequence`, which may be higher.
    */
   markDurable(walSequence: number, voteSequence: number): void {
     while (this.#pending.length > 0 && (this.#pending[0] as WalSubmission).walSequence <= walSequence) {

@@ -1,4 +1,10 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
+//
+// - Bit rot flips bits in the log. The node must detect that, and get the lost entries back from its peers (log
+//   repair).
+// - A rollback replaces the data directory with an older copy. Each start of a directory has a random id, its
+//   incarnation. Peers remember these ids, and so notice when the latest one is missing.
+// - A wipe replaces the disk with an empty one.
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
 import {
   copyMemoryDisk,
@@ -47,6 +53,7 @@ export abstract class SimulatedDisk {
     this.#name = name;
   }
 
+  /** The name by which the storage engine finds the in-memory disk in use. */
   get memoryName(): string {
     return this.#memoryNameOf(this.#currentDisk);
   }
@@ -55,7 +62,10 @@ export abstract class SimulatedDisk {
     return `${this.#name}-${disk}`;
   }
 
-  /** Called when a process has opened the storage. */
+  /**
+   * Called when a process has opened the storage. Works out whether the node has detected injected bit rot or a
+   * rollback. A detected rollback shows as a lost incarnation in the node's membership record.
+   */
   protected onOpened(storage: Storage): void {
     const { identity, incarnations } = storage;
     const groups = storage.recoveredGroups();
@@ -104,7 +114,7 @@ export abstract class SimulatedDisk {
     this.#copy = { disk, replicas: this.tracker.copy(), incarnationCount: this.#incarnations.length };
   }
 
-  /** Returns whether each of `others` has durably recorded an incarnation of node `id` that the saved copy lacks. */
+  /** Returns whether each of `peers` has durably recorded an incarnation of node `id` that the saved copy lacks. */
   protected wouldPeersDetectRollback(id: number, others: readonly SimulatedDisk[]): boolean {
     const sinceCopy = this.#incarnations.slice(this.#copy?.incarnationCount);
     return this.hasCopy && others.every((other) => sinceCopy.includes(other.#lastKnownIncarnation(id, this.#uid)));
@@ -120,7 +130,7 @@ export abstract class SimulatedDisk {
     return incarnations.incarnationsOf(id, uid).at(-1) ?? '';
   }
 
-  /** Replaces the data directory with its saved copy. */
+  /** Replaces the data directory with its saved copy. A full disk stays full. */
   rollBack(): void {
     if (this.#copy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
     const { disk, replicas, incarnationCount } = this.#copy;
@@ -156,15 +166,17 @@ export abstract class SimulatedDisk {
 
 /** Where `corruptMemoryDisk` has flipped bits. */
 export interface BitRotLocation {
-  /** The sequence number of the damaged frame. */
+  /** The sequence number of the damaged WAL frame. */
   readonly frame: number;
   /** The index of the last entry in that frame; undefined if the frame holds no entries. */
   readonly lastIndex: number | undefined;
 }
 
 /**
- * Parses the result of `corruptMemoryDisk`; undefined if it damaged nothing. Only the numbers after the file name are read: the
- * frame, and for a frame with entries the first index, the last index and the group.
+ * Parses the description that `corruptMemoryDisk` returns. Returns undefined if nothing was damaged.
+ *
+ * Only the numbers after the file name are read. The first is the frame. If the frame has entries, their first index,
+ * last index and group follow.
  */
 export function parseBitRot(description: string): BitRotLocation | undefined {
   if (description === '') return undefined;

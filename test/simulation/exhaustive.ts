@@ -1,5 +1,7 @@
-// A brute-force linearizability checker that tries every order and every unreported revision. It is the oracle for the
-// real checker, with which it shares only the history types. It has its own model of the store.
+// A brute-force linearizability checker that tries every order of the operations, and every revision that a write
+// without a reported one may have had. (A revision is the number that the store assigns to each write.) Tests compare
+// the real checker (linearizability/) against it, so it has its own model of the store and shares only the history
+// types.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
@@ -49,6 +51,7 @@ function transact(store: Store, input: Input & { op: 'transact' }, revision: num
   return { store: after, output: { revision } };
 }
 
+/** Applies the change to `store`. Returns false if it increments a value that is not an integer. */
 function applyChange(
   store: Map<string, { value: string; revision: number }>,
   change: Change,
@@ -117,8 +120,8 @@ function hasOrder(
 }
 
 /**
- * Returns the revisions that `op` may have. An unreported revision is a known one, or a fraction that stands for an
- * unseen one.
+ * Returns the revisions that `op` may have. If none was reported, these are the later ones that appear in the history,
+ * and a fractional one that stands for any revision that no client saw.
  */
 function candidateRevisions(op: Operation, lastRevision: number, knownRevisions: ReadonlySet<number>): number[] {
   const observed = typeof op.outcome === 'string' ? undefined : op.outcome;

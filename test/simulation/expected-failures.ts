@@ -40,7 +40,10 @@ export class ExpectedFailures {
     this.#faults.delete(node);
   }
 
-  /** Returns a description of the node's failure if no injected fault explains it, and '' otherwise. */
+  /**
+   * Returns '' if the node has not failed, or if an injected fault explains its failure. Otherwise describes the
+   * failure.
+   */
   checkFailure(node: SimulatedNode): string {
     const { failure } = node;
     const faults = this.#faults.get(node);

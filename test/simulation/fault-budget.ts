@@ -1,12 +1,14 @@
 // Limits the destructive faults, so that the cluster can always recover. A failure to recover is therefore a bug.
 //
-// A node's disk is either intact or lost. A loss is permanent (the disk was wiped), or lasts until log repair completes
-// (bit rot, or a rollback to an older copy). An acknowledged write is on a quorum of disks, so it survives as long as
-// only a minority is lost. All other faults (crashes of all nodes, partitions, slow or failing disks) are transient:
-// processes restart and find the data that their disks had reported durable.
+// A node's disk is either intact or lost. The loss is permanent if the disk was wiped. After bit rot or a rollback to
+// an older copy, it lasts until the node has received its entries again from its peers (log repair). An acknowledged
+// write is on a quorum of disks, so it survives as long as only a minority is lost. All other faults (crashes of all
+// nodes, partitions, slow or failing disks) are transient: processes restart and find the data that their disks had
+// reported durable.
 //
-// A shard has replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost
-// permanently. This is the only accepted reason for a key to stay unavailable.
+// The meta group, which stores the cluster's metadata, has a replica on every node and must always survive. A shard has
+// replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost permanently.
+// This is the only accepted reason for a key to stay unavailable.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Configuration } from '../../ts/raft/index.js';
@@ -19,8 +21,8 @@ interface LostShard {
   /** The nodes that had its voters. */
   readonly nodes: readonly number[];
   /**
-   * The groups that existed at the time of the loss. A child that appears later is on the same nodes, so it is lost
-   * too.
+   * The groups that existed at the time of the loss. A child that splits off from the shard later is on the same nodes,
+   * so it is lost too.
    */
   readonly existingGroups: readonly number[];
 }
@@ -77,7 +79,8 @@ export class FaultBudget {
     const members = this.membersOf(conf);
     const intactNodes = members.filter((member) => !this.isLost(member));
     const lost = conf.allVoters.length + conf.learners.length - intactNodes.length;
-    // Until all nodes are initialized, a node's identity check may depend on any one of its peers.
+    // A new node has its identity confirmed by its peers, and may need any one of them for that. No disk may therefore
+    // be lost until every node has become a member.
     return lost < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
@@ -169,8 +172,8 @@ export class FaultBudget {
 }
 
 /**
- * Returns how many disks may be lost at once. They must be a minority, and within what the directory id check tolerates
- * (ts/multiraft/membership/membership.ts): two for an odd number of voters, otherwise one.
+ * Returns how many disks may be lost at once. They must be a minority. The check that recognizes a node with a wiped
+ * disk (ts/multiraft/membership/membership.ts) sets a second limit: two for an odd number of voters, otherwise one.
  */
 function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);

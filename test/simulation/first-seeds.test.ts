@@ -1,4 +1,4 @@
-// The part of seeds.test.ts that runs in the quick tier.
+// Runs the first few seeds of seeds.test.ts, as part of the quick test suite.
 import assert from 'node:assert/strict';
 import { consecutiveSeeds, seededTest } from '../support/seeds.js';
 import { drawOptions } from './options.js';

@@ -1,3 +1,5 @@
+// Checks the invariants (invariants/) of one Raft group. A cluster starts with one group, the meta group. Every other
+// group is a child: a split entry in its parent's log created it and gave it part of the parent's key range.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -46,7 +48,10 @@ export interface Invariant {
   onRequest?(connection: object, frame: Uint8Array): void;
   /** Called when a node sends a frame to a client, whether or not it arrives. */
   onResponse?(connection: object, frame: Uint8Array): void;
-  /** Called after a run with shards for each batch that was applied. `batch` has the form `group/session/sequence`. */
+  /**
+   * Called at the end of a sharded run, once for each applied command, with the id of its client batch as
+   * `group/session/sequence`.
+   */
   onBatchApplied?(batch: string): void;
   /** Called after every event on the replica's node, while the node is up. */
   afterEvent?(replica: TrackedReplica): void;

@@ -1,5 +1,5 @@
-// Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2, called at time 5, that
-// returned value 'b' with revision 17 at time 7.
+// Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2 that was called at time 5
+// and returned at time 7. It found value 'b' with revision 17.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 /**
@@ -35,6 +35,7 @@ export interface OperationBuilder {
   compareAndSwap(when: Condition, value: string, output?: Output): Operation;
 }
 
+/** Returns a builder for an operation by `client`. Omit `returnTime` for a write that never returned. */
 export function by(client: number, call: number, end = Number.POSITIVE_INFINITY): OperationBuilder {
   const build = (input: Input, output: Output | undefined): Operation => ({
     client,
@@ -63,7 +64,7 @@ export function by(client: number, call: number, end = Number.POSITIVE_INFINITY)
   };
 }
 
-/** Returns a copy of `op` that failed as not applied at time `end`. */
+/** Returns a copy of `op` that failed at `returnTime` and is known to have had no effect. */
 export function notApplied(op: Operation, end: number): Operation {
   return { ...op, outcome: 'not-applied', return: end };
 }

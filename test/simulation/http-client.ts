@@ -24,7 +24,10 @@ const ATTEMPT_TIMEOUT_MS = 250;
 
 export class HttpClient {
   readonly #options: HttpClientOptions;
-  /** Sessions that are not in use. A session carries one write at a time. */
+  /**
+   * Sessions that are not in use. The server applies each idempotency key, `<session name>-<sequence>`, only once. A
+   * session carries one write at a time.
+   */
   readonly #idleSessions: Session[] = [];
   #address: string;
 
@@ -33,7 +36,10 @@ export class HttpClient {
     this.#address = options.prng.pick(options.addresses);
   }
 
-  /** Makes one call. Rejects with an `EraftError` whose outcome accounts for all attempts. */
+  /**
+   * Makes one call. On failure, rejects with an `EraftError` whose outcome is "unknown" if any attempt may have been
+   * applied.
+   */
   async call(input: Input): Promise<Output> {
     const request = toHttpRequest(input);
     if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
@@ -47,7 +53,7 @@ export class HttpClient {
     const headers = { ...request.headers, 'idempotency-key': `${session.name}-${session.nextSequence}` };
     const output = parseHttpResponse(input, await this.#sendWithRetries({ ...request, headers }, deadline));
     session.nextSequence++;
-    this.#idleSessions.push(session); // not reached on failure, so that session is never reused
+    this.#idleSessions.push(session); // A failed write throws before this, so its session is never reused.
     return output;
   }
 
@@ -84,6 +90,7 @@ export class HttpClient {
     }
   }
 
+  /** Sends the request once. Resolves to null after a timeout or a broken connection. */
   #attempt(request: HttpRequest, ms: number): Promise<HttpResponse | null> {
     const { id, clock, network } = this.#options;
     return new Promise((resolve) => {

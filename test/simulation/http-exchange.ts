@@ -22,13 +22,16 @@ export interface HttpResponse {
 /** The part of the client network that an exchange uses. */
 export interface HttpNetwork {
   serve(node: SimulatedNode, request: BackendRequest, response: BackendResponse): void;
-  /** Adds delivered bytes to the trace. */
+  /**
+   * Adds delivered bytes to the trace, the run's event log. Nodes have positive ids in it, and clients negative ones.
+   */
   traceBytes(from: number, to: number, bytes: Uint8Array): void;
   unregister(connection: SimulatedConnection): void;
-  /** Called when a promise may have settled. */
+  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
   onPromiseSettled(): void;
 }
 
+/** Sends the request on construction. Calls `done` with the response, or with null if the connection breaks. */
 export class HttpExchange extends SimulatedConnection {
   readonly #network: HttpNetwork;
   readonly #done: (response: HttpResponse | null) => void;

@@ -33,7 +33,10 @@ export function toHttpRequest(input: Input): HttpRequest | null {
   }
 }
 
-/** A get of more keys than this is sent as a backup request, since HTTP has no other way to read them together. */
+/**
+ * A get of more keys than this downloads a backup and reads them from it. HTTP has no other way to read several keys
+ * atomically.
+ */
 const BACKUP_KEYS_THRESHOLD = 8;
 
 export function isBackup(input: Input): boolean {
@@ -62,6 +65,9 @@ function readModeParameters({
   return { consistency: stale === true ? 'stale' : undefined, minRevision };
 }
 
+/**
+ * Expresses a transaction as a PUT with an `If-Match` or `If-None-Match` header. Returns null if that is not possible.
+ */
 function conditionalPut(when: readonly Condition[], changes: readonly Change[]): HttpRequest | null {
   const [condition, change] = [when[0], changes[0]];
   if (condition === undefined || change === undefined || when.length + changes.length !== 2) return null;

@@ -1,4 +1,5 @@
-// Helpers for tests which check that an illegal history is rejected for the right reason.
+// Helpers for tests which check that an illegal history is rejected for the right reason. An entry is written as
+// `value@revision` (see history-builders.ts).
 import assert from 'node:assert/strict';
 import { describe as suite, test } from 'node:test';
 import type { AssertGolden } from '../support/golden.js';
@@ -13,12 +14,14 @@ export interface IllegalHistory {
   readonly needsRevisions?: true;
 }
 
+/** The output of a successful write. */
 export const ok = (revision: number): { revision: number } => ({ revision });
 export const okWithPrevious = (revision: number, previous: EntryText): object => ({
   revision,
   previous: previous === null ? null : parseEntry(previous),
 });
 const parseEntry = (text: string): object => ({ value: text.split('@')[0], revision: Number(text.split('@')[1]) });
+/** The output of a transaction whose first condition failed, and the entry that it found. */
 export const failed = (text: EntryText): object => ({
   failed: [{ index: 0, current: text === null ? null : parseEntry(text) }],
 });

@@ -1,4 +1,5 @@
-// Dispatches the events of a run to the invariants, and records the first violation.
+// Dispatches the events of a run to the invariants (invariants/), and records the first violation. Each Raft group has
+// its own GroupChecker. The cluster starts with only the meta group, and each shard split adds a child group.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -21,6 +22,7 @@ export class Violation extends Error {
   }
 }
 
+/** The expensive checks, which read the storage, run on one in this many node checks. */
 const DEEP_CHECK_INTERVAL = 64;
 
 export class InvariantChecker implements ReplicaObserver {
@@ -183,7 +185,8 @@ export class InvariantChecker implements ReplicaObserver {
   }
 
   /**
-   * Polls the storage first, because it may have failed or completed writes that the disk image does not reflect yet.
+   * Runs the expensive checks on a node. Polls its storage first, because that may have failed, or completed writes
+   * that the model of the disk (DiskImage) does not reflect yet.
    */
   #deepCheckNode(node: SimulatedNode): void {
     if (node.failure !== null || node.storage === null || node.storage.poll().failureCode !== 0) return;

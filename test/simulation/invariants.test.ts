@@ -1,5 +1,5 @@
-// Each case feeds an invariant legal events and then an illegal one. Its name is a pattern that the violation must
-// match.
+// Checks that the simulator's invariants detect violations. Each case feeds the checker legal events from three fake
+// replicas, and then an illegal one. The case's name is a pattern that the violation must match.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
@@ -95,7 +95,10 @@ class Fixture {
     return found;
   }
 
-  /** Writes entries, given as `index/term[/crc]`, to the disks of the replicas `ids`. */
+  /**
+   * Writes entries, given as `index/term[/crc]`, to the disks of the replicas `ids`. The write stays pending if
+   * `durable` is false. `batches` lists the client batches in the entries, as `session/sequence`.
+   */
   write(
     ids: readonly number[],
     entries: readonly string[],
@@ -113,6 +116,7 @@ class Fixture {
     }
   }
 
+  /** Changes a replica's Raft state and optionally its applied index, and then runs the checks. */
   set(id: number, raft: Partial<Raft>, applied?: number): void {
     const fake = this.fake(id);
     Object.assign(fake.raft, raft);

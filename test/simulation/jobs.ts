@@ -5,7 +5,10 @@ import { applySettings, describeOptions, drawOptions } from './options.js';
 import { type RunResult, replayCommand } from './run-seed.js';
 
 const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));
-/** Catches only code that loops without returning to the simulator. time-stepper.ts limits the number of events in a run. */
+/**
+ * Catches code that loops without returning to the simulator. Other endless runs hit the event limit in
+ * time-stepper.ts.
+ */
 const WATCHDOG_MS = 15 * 60_000;
 /**
  * Most objects are short-lived, so the young generation is large. GC is single-threaded because every core has a
@@ -58,6 +61,7 @@ function runInWorker(child: ChildProcess, seed: number, settings: readonly strin
   });
 }
 
+/** Returns the result for a worker that hung or died. Its empty `hash` tells `runWorker` to replace the worker. */
 function workerFailure(seed: number, settings: readonly string[], violation: string): RunResult {
   const options = applySettings(drawOptions(seed), settings);
   const counters = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };

@@ -1,5 +1,8 @@
-// Histories that the checker must accept (unknown outcomes, concurrency, stale reads), and its cost on long histories.
-// An "unknown write" is one whose outcome the client never learned.
+// Histories that the linearizability checker must accept (unknown outcomes, concurrency, stale reads), and its cost on
+// long histories.
+//
+// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
+// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by, notApplied, withoutRevisions } from './history-builders.js';
@@ -222,7 +225,10 @@ test('a recorded history parses back unchanged, and a torn last line is ignored'
   assert.throws(() => parseHistory('junk\n'), namesFirstLine);
 });
 
-/** Builds a legal history of clients that use one key continuously. Some of the writes have unknown outcomes. */
+/**
+ * Builds a legal history of `count` operations on one key, with all clients always busy. One in `unknownEvery`
+ * operations is a write with unknown outcome, and half of those are applied.
+ */
 function busyHistory(clients: number, count: number, unknownEvery: number): Operation[] {
   const history: Operation[] = [];
   let [value, revision] = ['', 0];

@@ -1,4 +1,5 @@
-// Compares the checker with an exhaustive search on small random histories: legal ones, and mutations of legal ones.
+// Compares the linearizability checker with an exhaustive search on small random histories: legal ones, and mutations
+// of legal ones. A revision is the number that the store assigns to each write.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -30,7 +31,7 @@ interface HistoryProfile {
   readonly operations: number;
   /** The fraction of writes with unknown outcome. Default: 0.2. */
   readonly unknownFraction?: number;
-  /** Whether revisions are counted per key. */
+  /** Whether revisions increase per key, as in a sharded store, instead of across all keys. */
   readonly isSharded?: boolean;
 }
 
@@ -203,8 +204,8 @@ for (const [name, profile] of Object.entries(PROFILES)) {
       counts[expected ? 'legal' : 'illegal']++;
       const describeCase = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
       if (candidate === legal) assert.ok(expected, `the exhaustive search rejects a legal history: ${describeCase()}`);
-      // Across partitions the checker uses revisions only partially. It never rejects a legal history, but may miss an
-      // illegal one.
+      // The checker examines unrelated keys separately, and compares only some revisions between them. With several
+      // keys and with revisions, it may therefore miss an illegal history. It never rejects a legal one.
       const expectsExactVerdict = profile.keys.length === 1 || omitRevisions;
       if (verdict.ok !== expected && (expectsExactVerdict || expected))
         assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${describeCase()}`);

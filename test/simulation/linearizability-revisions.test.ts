@@ -1,4 +1,8 @@
-// Tests the checks that use revisions, including those of stale reads, which the search cannot verify.
+// Tests the linearizability checks that rely on revisions, the numbers that the store assigns to writes in order. Only
+// these checks cover stale reads, which may return an older state.
+//
+// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
+// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
 
 import { goldenFile } from '../support/golden.js';
 import { by } from './history-builders.js';

@@ -1,4 +1,7 @@
-// Tests the checker for sharded histories, which can be legal for each key but illegal as a whole.
+// Tests the linearizability checker for sharded histories, which can be legal for each key but illegal as a whole.
+//
+// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
+// of a write with revision n. An "unknown write" has no result: the client never learned its outcome.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by } from './history-builders.js';

@@ -1,4 +1,9 @@
-// Checks that the checker rejects each kind of wrong result, with and without revisions.
+// Tests that the linearizability checker rejects each kind of wrong result, with and without revisions (the numbers
+// that the store assigns to writes).
+//
+// `by(client, callTime, returnTime)` builds an operation, and `'a@1'` is value 'a' at revision 1. `ok(n)` is the result
+// of a write with revision n. A write without a result has an unknown outcome. `has()` appears as a get whose result is
+// `''` if the key exists.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';

@@ -1,4 +1,5 @@
-// Connects a simulated node to its clients through the real connection layer and the real HTTP API.
+// The client-facing side of a simulated node. It runs the real WebSocket server code (`ConnectionHub`) and the real
+// HTTP API on top of the node's key-value service, without sockets.
 import type { Clock, Random } from '../../ts/base/clock.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
@@ -67,7 +68,8 @@ export class SimulatedListeners {
   }
 
   /**
-   * A backup advances through a chain of promises that no simulated event signals, so this runs them every millisecond.
+   * Lets promise continuations run every virtual millisecond until no request is in flight. A backup needs this,
+   * because it advances through a chain of promises that no simulated event signals.
    */
   #settleUntilDone(): void {
     this.#deps.onPromiseSettled();

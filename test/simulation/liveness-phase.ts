@@ -1,4 +1,9 @@
-// The liveness phase of a run: heals the faults, then checks that the cluster converges and serves requests again.
+// The second phase of a simulated run: heals the faults, then checks that the cluster converges and serves requests
+// again.
+//
+// The exception is data that a wiped disk has destroyed. A "lost" shard has permanently lost its quorum
+// (fault-budget.ts). Its keys stay unavailable, and so do keys that are locked for a cross-shard transaction which it
+// coordinates. "The leader" is that of the meta group, which stores the cluster's metadata.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
@@ -22,6 +27,7 @@ import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
 import type { TimeStepper } from './time-stepper.js';
 import type { WorkloadRunner } from './workload-runner.js';
 
+/** How long the clients keep running after the cluster has recovered. */
 const SERVE_MS = 3_000;
 
 export interface LivenessPhaseDeps {
@@ -117,7 +123,7 @@ export class LivenessPhase {
     if (this.#canRepair)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
-    // The meta group is excluded, because some of its members may be lost.
+    // The meta group was checked above, with the nodes whose disks are lost left out.
     const isShard = ({ group }: GroupChecker): boolean =>
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isShard);
@@ -184,8 +190,8 @@ export class LivenessPhase {
   }
 
   /**
-   * Whether log repair must be able to finish. It may need all other members, and two damaged nodes wait for each
-   * other.
+   * Whether log repair, in which a node with a damaged log receives its entries again, must be able to finish. It may
+   * need all other members to be up, and two damaged nodes may wait for each other forever.
    */
   get #canRepair(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;

@@ -1,4 +1,5 @@
-// One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed.
+// One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed. The process runs the
+// real node (`KvNode`). It hosts several Raft groups, one of which is the meta group with the cluster's metadata.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
@@ -27,8 +28,10 @@ import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';
 /** The environment that all nodes of a cluster share. */
 export interface NodeEnvironment {
   readonly time: VirtualTime;
+  /** The in-memory network between the nodes. */
   readonly hub: MemoryHub;
   readonly random: () => number;
+  /** The node ids of the initial cluster. */
   readonly ids: readonly number[];
   /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
@@ -45,7 +48,10 @@ export interface NodeEnvironment {
 export interface NodeObserver extends ReplicaObserver {
   /** Called whenever the node's process runs a callback. */
   onActivity?(node: SimulatedNode): void;
-  /** Called with records that a node submits to its WAL. The buffer is valid only during the call. */
+  /**
+   * Called with the encoded log entries in `records[start..end)` when a node submits them to its WAL. The buffer is
+   * valid only during the call.
+   */
   onRecords?(slab: Uint8Array, start: number, end: number): void;
   /** Called during a graceful stop, after the node has sent its last responses. */
   onStopping?(node: SimulatedNode): void;
@@ -67,7 +73,10 @@ export class SimulatedNode extends SimulatedDisk {
   failure: EraftError | null = null;
   /** The meta group's configuration, as the node last knew it. */
   conf: Configuration | null = null;
-  /** The start in progress, or null. A joining node's start spans virtual time, because it waits for the cluster. */
+  /**
+   * The startup in progress, or null. For a joining node it takes virtual time, because the node waits for the
+   * cluster's response.
+   */
   startup: Promise<void> | null = null;
   /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
@@ -126,6 +135,7 @@ export class SimulatedNode extends SimulatedDisk {
     return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
   }
 
+  /** The Raft core of the meta group. Null while the node is down or has failed. */
   get raft(): RaftNode | null {
     return this.multiRaft?.metaReplica.raft ?? null;
   }
@@ -204,6 +214,7 @@ export class SimulatedNode extends SimulatedDisk {
     this.#storageDriver?.runPendingSteps();
   }
 
+  /** Resumes a paused process, and reconnects it to its peers. */
   resume(): void {
     this.clock?.resume();
     if (this.endpoint?.handler != null) this.#environment.hub.join(this.endpoint);
@@ -235,7 +246,7 @@ export class SimulatedNode extends SimulatedDisk {
     this.#wakeDisk();
   }
 
-  /** Returns whether each of `others` would detect a rollback to the saved copy, even after a crash. */
+  /** Returns whether each of `others` would notice if this node's data directory were replaced with its saved copy. */
   isRollbackDetectableBy(others: readonly SimulatedNode[]): boolean {
     return this.wouldPeersDetectRollback(this.id, others);
   }
@@ -249,7 +260,10 @@ export class SimulatedNode extends SimulatedDisk {
     return lastCorruptIndex > (this.storage?.log.compactedIndex(META_GROUP) ?? lastCorruptIndex);
   }
 
-  /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */
+  /**
+   * Tracks log repair, in which a node with a corrupt or rolled-back log receives its entries again. Returns true if
+   * the repair has just finished.
+   */
   pollRepair(): boolean {
     const isLogCorrupt = this.multiRaft?.isRepairingLog;
     if (isLogCorrupt === true) this.hasUndetectedRollback = false;

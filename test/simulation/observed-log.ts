@@ -6,7 +6,10 @@ import type { StorageObserver } from './storage-observer.js';
 /** The offset of the group id in a record's header. */
 const GROUP_OFFSET = 12;
 
-/** Wraps the WAL to report each submission to the replica tracker, and to wake the simulated disk. */
+/**
+ * Wraps the write-ahead log (WAL) for the simulator. Reports each submission to the tracker, which models the disk's
+ * contents, and wakes the simulated disk when a call queues work.
+ */
 export class ObservedLog implements LogStore {
   readonly #inner: LogStore;
   readonly #tracker: ReplicaTracker;
@@ -30,6 +33,10 @@ export class ObservedLog implements LogStore {
     return this.#inner.inspectRecords(slab, start, end, out);
   }
 
+  /**
+   * Submits the encoded entries in `slab[start..end)` and `count` hard states, each as group, term, vote and commit
+   * index. Assumes that a submission concerns only one group.
+   */
   submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
     const walSequence = this.#inner.submit(slab, start, end, states, count);
     const [stateGroup = 0, term = 0, vote = 0, commit = 0] = states;

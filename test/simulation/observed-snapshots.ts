@@ -3,7 +3,11 @@ import type { ReplicaTracker } from './replica-tracker.js';
 import type { ResponseCallbacks } from './response-callbacks.js';
 import type { StorageObserver } from './storage-observer.js';
 
-/** Wraps the snapshot store to report installations to the replica tracker, and to wake the simulated disk. */
+/**
+ * Wraps the store of Raft snapshots for the simulator. Reports installations to the tracker, which models the disk's
+ * contents, and wakes the simulated disk when a call queues work. A `tag` matches an asynchronous call to its response,
+ * in which status 0 means success.
+ */
 export class ObservedSnapshots implements SnapshotStore {
   /**
    * Set by a simulated crash. Later attempts to release streams and snapshots are ignored, as those no longer exist.
@@ -23,8 +27,8 @@ export class ObservedSnapshots implements SnapshotStore {
   }
 
   /**
-   * Detects finished installations. Apply pauses during one, so it is done when the applied index reaches the
-   * snapshot's.
+   * Detects finished installations. No entries are applied during an installation, so it is done when the applied index
+   * reaches the snapshot's index.
    */
   pollInstalls(machine: StateMachine): void {
     if (this.#installing.size === 0) return;

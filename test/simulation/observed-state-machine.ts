@@ -1,7 +1,10 @@
 import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
 import type { StorageObserver } from './storage-observer.js';
 
-/** Wraps the state machine to wake the simulated disk whenever a call queues background work. */
+/**
+ * Wraps the storage engine's state machine for the simulator. The engine has no threads there, so each call that queues
+ * background work must wake the simulated disk, which performs it. All calls are passed through unchanged.
+ */
 export class ObservedStateMachine implements StateMachine {
   readonly #inner: StateMachine;
   readonly #observer: StorageObserver;

@@ -1,5 +1,6 @@
-// Wraps a node's storage engine, so that the simulator sees every write and can step the engine at a simulated disk's
-// pace.
+// Wraps a node's storage engine for the simulator. Reports every write to the tracker, which models the disk's
+// contents, and wakes the simulated disk when a call queues work. A `tag` matches an asynchronous call to its response,
+// in which status 0 means success.
 
 import type { EraftError } from '../../ts/base/errors.js';
 import type {

@@ -1,5 +1,6 @@
-// The options of a run, drawn from its seed. They are printed before the run, and `--set` overrides any of them to help
-// isolate a failure.
+// The options of a simulated run, drawn from its seed. They are printed before the run, and `--set` overrides any of
+// them to help isolate a failure. A run has two phases: the safety phase injects faults, and the liveness phase heals
+// them and checks that the cluster recovers.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { FAULTS, type FaultName, OPT_IN_FAULTS } from './faults/names.js';
@@ -21,7 +22,7 @@ export interface RunOptions {
   readonly placementEveryMs: number;
   /**
    * The thresholds for automatic splits: `splitSize` in bytes and `splitLoad` in operations per second. Both are zero
-   * (disabled) unless set, and need `placementEveryMs`.
+   * (disabled) unless given with `--set`. They take effect only if `placementEveryMs` is positive.
    */
   readonly splitSize: number;
   readonly splitLoad: number;
@@ -36,6 +37,7 @@ export interface RunOptions {
   /** The number of concurrent callers per client. */
   readonly callersPerClient: number;
   readonly keys: number;
+  /** The mean pause between a caller's calls. */
   readonly thinkMs: number;
   readonly timeoutMs: number;
   readonly valueBytes: number;
@@ -46,14 +48,17 @@ export interface RunOptions {
   readonly heartbeatIntervalMs: number;
   readonly latencyMs: number;
   readonly jitterMs: number;
+  /** The probability that a message between nodes is lost. `duplication` and `reordering` are probabilities too. */
   readonly loss: number;
   readonly duplication: number;
   readonly reordering: number;
   readonly clientLatencyMs: number;
   /** The maximum deviation of a clock's rate, as a fraction. */
   readonly drift: number;
+  /** The typical duration of one unit of disk work. */
   readonly diskMs: number;
 
+  /** This option and the following ones are passed to the storage engine. See ts/storage/options.ts. */
   readonly segmentBytes: number;
   readonly tailBytes: number;
   readonly frameBytesMax: number;
@@ -65,11 +70,14 @@ export interface RunOptions {
   readonly readSnapshotIdleMs: number;
 
   /**
-   * The size of the session table, which evicts the least recently used session. Clients need at least 2 to make
+   * The size of the table of client sessions, which evicts the least recently used one. Clients need at least 2 to make
    * progress.
    */
   readonly sessionsMax: number;
-  /** Logs are compacted in whole segments, so a value far below `segmentBytes` compacts after every segment. */
+  /**
+   * Logs are compacted in whole segments, so a value far below `segmentBytes` compacts after every segment. -1 means no
+   * limit. For this and the following node limits, see ts/multiraft/options.ts.
+   */
   readonly maxLogBytes: number;
   readonly maxLogEntries: number;
   readonly trailingLogBytes: number;
@@ -81,7 +89,7 @@ export interface RunOptions {
   readonly uncommittedBytesMax: number;
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
-  /** Not drawn. Set it low to have the shards of unreachable nodes moved within a run. */
+  /** How long a node must be unreachable before its shards are moved. The default exceeds the length of a run. */
   readonly replaceAfterMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
@@ -170,8 +178,8 @@ function drawNetwork(prng: Prng) {
 }
 
 /**
- * Draws the storage options. A record may take at most half a segment. The smallest segment is large enough, because
- * one turn collects at most 15 calls of 3 KB.
+ * Draws the storage options. A log entry may fill at most half a WAL segment. The smallest segment is large enough,
+ * because an entry holds at most 15 concurrent calls of 3 KB each.
  */
 function drawStorage(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);

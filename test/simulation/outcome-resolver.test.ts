@@ -1,4 +1,5 @@
-// Checks that unknown outcomes are resolved from the log, and that this never makes an illegal history legal.
+// Tests OutcomeResolver, which uses the committed log to decide whether writes with unknown outcome were applied.
+// Resolving them must never make an illegal history legal.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkHistory, type History } from './linearizability/index.js';

@@ -9,6 +9,9 @@
 //
 // A resolved outcome may be wrong, because not every record is known here after a snapshot. If the resolved history is
 // rejected, run-seed.ts therefore checks the original history.
+//
+// A record is an encoded log entry. It holds client batches, each a list of commands, and each command has one
+// revision. The byte offsets used here are those of docs/log-format.md.
 import {
   COMMAND,
   type DecodedCommand,
@@ -36,7 +39,7 @@ export interface AppliedCommand extends DecodedCommand {
   readonly revision: number;
   /** The id of the command's batch, as `group/session/sequence`. */
   readonly batch: string;
-  /** The log time of the command's entry. */
+  /** The log time of the command's entry: the timestamp that the leader stored in it. */
   readonly time: number;
 }
 
@@ -52,7 +55,10 @@ export class OutcomeResolver {
     this.#sessionsMax = sessionsMax;
   }
 
-  /** Copies the command records in `slab[start..end)`. */
+  /**
+   * Copies the command records in `records[start..end)`. A record's header has the checksum at byte 0, the payload
+   * length at 4, the kind at 9, the index at 16 and the term at 24.
+   */
   addRecords(slab: Uint8Array, start: number, end: number): void {
     const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
     for (let offset = start; offset < end; ) {
@@ -114,6 +120,10 @@ export class OutcomeResolver {
   }
 }
 
+/**
+ * Yields the commands of a record that take effect. The header has the log time at byte 32 and the first revision at
+ * 40. A transaction is a command followed by its parts, which share its revision.
+ */
 function* replayRecord(
   record: Uint8Array,
   sessions: SessionModel,
@@ -154,7 +164,7 @@ interface Session {
   lastUsed: number;
 }
 
-/** A model of the session table, which decides whether a batch is applied. See docs/log-format.md. */
+/** A model of the session table. A session numbers a client's batches, so that a retried batch is applied only once. */
 class SessionModel {
   readonly #max: number;
   readonly #sessions = new Map<number, Session>();

@@ -20,7 +20,9 @@ export function installPeerNetworkHooks(
   const { hub } = cluster;
   hub.faultModel = (from, to, frame) => networkFaults.planDelivery(from, to, frame);
   hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
-  let damage: BitFlip | null = null; // the corruption of the frame being delivered
+  // The bit flip in the frame being delivered, if any. The transport's checksum must catch it, unless it lies in the
+  // frame's tail of log entries or snapshot data, which has its own checksums.
+  let damage: BitFlip | null = null;
   hub.corrupt = (from, to, frame) => {
     damage = networkFaults.nextBitFlip(from, to, frame);
     if (damage === null) return null;

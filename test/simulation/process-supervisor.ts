@@ -1,4 +1,5 @@
-// Starts and stops the nodes' processes, and reports failures that no injected fault explains.
+// Starts and stops the processes of simulated nodes, and reports failures that no injected fault explains. A node runs
+// on a "machine", a numbered set of addresses that a later node can reuse.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
@@ -24,7 +25,7 @@ export interface ProcessSupervisorDeps {
 
 export class ProcessSupervisor {
   readonly expectedFailures = new ExpectedFailures();
-  /** The nodes that stay down during the liveness phase. */
+  /** The nodes that stay down after the faults are healed. */
   keptDown: readonly SimulatedNode[] = [];
   readonly #deps: ProcessSupervisorDeps;
 

@@ -1,3 +1,6 @@
+// Keeps a model (DiskImage) of what each replica of a simulated node should have on disk. A replica appears when its
+// node applies a shard split, which creates a child group, or when a shard moves to the node. Replica id 0 means that
+// the node is not a member of the group.
 import { replicaOnNode } from '../../ts/multiraft/shards/shard-members.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
@@ -31,7 +34,7 @@ type TrackerSnapshot = readonly (readonly [group: number, id: ReplicaId, image: 
 
 /** Tracks the replicas of one node by observing the calls to its storage and their results. */
 export class ReplicaTracker {
-  /** The replica of the meta group, which every node has. */
+  /** The replica of the meta group, which stores the cluster's metadata and is on every node. */
   readonly meta: TrackedReplica;
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
@@ -158,7 +161,10 @@ export class ReplicaTracker {
     return [...this.#all.values()].map(({ group, id, image, isRemoved }) => [group, id, image.copy(), isRemoved]);
   }
 
-  /** Switches to a disk with the `saved` contents. The old images are kept, because peers may have relied on them. */
+  /**
+   * Switches to a disk with the `saved` contents. Each old model is kept as `lostImage`, because peers may have relied
+   * on its votes and acknowledgements.
+   */
   replace(saved: TrackerSnapshot): void {
     for (const replica of this.#all.values()) {
       replica.lostImage = replica.image;
@@ -176,7 +182,7 @@ export class ReplicaTracker {
     }
   }
 
-  /** Discards the lost images once log repair has finished. */
+  /** Discards the models of the lost disk, once the node has received all lost entries again. */
   onRepaired(): void {
     for (const replica of this.#all.values()) replica.lostImage = null;
   }

@@ -1,4 +1,4 @@
-// Runs one seed, checks the resulting histories and builds the report.
+// Runs the simulation for one seed, checks the clients' histories for linearizability and builds the report.
 
 import type { CrossShardCounts } from './cross-shard-counts.js';
 import type { RunEvent } from './faults/context.js';
@@ -15,6 +15,7 @@ export interface RunResult {
   /** Further information about the violation, such as a stack trace or the related operations. */
   readonly details: string;
   readonly options: string;
+  /** The command that reproduces the run. */
   readonly replay: string;
   readonly events: number;
   readonly simulatedMs: number;
@@ -24,6 +25,7 @@ export interface RunResult {
   readonly elections: number;
   readonly faults: number;
   readonly crossShardCounts: CrossShardCounts;
+  /** A hash of the run's trace, which is equal for identical runs. */
   readonly hash: string;
 }
 
@@ -73,6 +75,10 @@ function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
   return { violation: null, details: '' };
 }
 
+/**
+ * Checks `resolved` first, in which unknown outcomes were filled in from the log, because that is much cheaper. The
+ * filled-in outcomes may be wrong, so a violation counts only if the original history has one too.
+ */
 function checkLinearizability({ history, resolved, isSharded }: ClusterHistory): Verdict {
   const check = isSharded ? checkShardedHistory : checkHistory;
   if (check(resolved).ok) return { violation: null, details: '' };

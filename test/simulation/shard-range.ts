@@ -1,10 +1,11 @@
-// An independent model of how splits determine a group's key range.
+// An independent model of how shard splits determine a Raft group's key range. The meta group starts with all keys. In
+// a split, the parent keeps the lower keys and a new child group receives the others.
 
 /** The keys in `[start, end)`, as hex strings. An empty bound means that the range is unbounded on that side. */
 export interface ShardRange {
   readonly start: string;
   readonly end: string;
-  /** Whether the group has only system keys, and no client keys. */
+  /** Whether the group has only the cluster's metadata, and no client keys. */
   readonly system: boolean;
 }
 

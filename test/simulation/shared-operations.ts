@@ -1,4 +1,5 @@
-// Operations from which several tests build their histories.
+// Operations from which several linearizability tests build their histories. `by(client, callTime, returnTime)` builds
+// an operation, and `ok(n)` is the result of a write with revision n.
 import { by } from './history-builders.js';
 import { ok } from './illegal-histories.js';
 

@@ -2,12 +2,15 @@
 // run.
 //
 // The real code under test is the Raft core, the multi-Raft layer, the wire protocol, the key-value service, the
-// connection layer, the HTTP API, the client, and the storage engine in stepped mode. Time, clocks, the network and
-// disks are simulated. The disks are in memory, and lose unsynced writes in a crash.
+// connection layer, the HTTP API, the client, and the storage engine, which runs without threads. Time, clocks, the
+// network and disks are simulated. The disks are in memory, and lose unsynced writes in a crash.
 //
 // A run has two phases. The safety phase injects faults, and checks the invariants after every event. The liveness
 // phase heals at least a quorum, and checks that the cluster converges, serves requests and has all acknowledged
 // writes.
+//
+// Each component draws from its own random generator, derived from the seed and a label. The labels are arbitrary, but
+// changing one changes every run.
 //
 // - main.ts, jobs.ts: the command line, and parallel runs of many seeds
 // - options.ts: the options that a seed determines
@@ -16,7 +19,7 @@
 // - workload-runner.ts, workload.ts, http-client.ts: the clients and their calls
 // - coordination-workload.ts: watches, locks and TTLs
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
-// - members/: simulated operators who change membership and placement
+// - members/: simulated administrators who change the membership, and split and move shards
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
 // - liveness-phase.ts: the second phase
 // - linearizability/: the checker for the clients' history
@@ -58,6 +61,7 @@ export interface SimulationOutcome {
   readonly elections: number;
   readonly faults: number;
   readonly crossShardCounts: CrossShardCounts;
+  /** A hash of the run's trace, which is equal for identical runs. */
   readonly hash: string;
   /** One history, or two if the cluster was recreated. */
   readonly histories: readonly ClusterHistory[];
@@ -72,6 +76,7 @@ export interface ClusterHistory {
   readonly resolved: History;
 }
 
+/** The nodes start at random times within this interval. */
 const START_SPREAD_MS = 300;
 /** How long the shards of a recreated cluster are split and moved. */
 const RECREATED_PLACEMENT_MS = 5_000;
@@ -353,6 +358,7 @@ export class Simulation implements SimulationContext {
     this.#placementChanger.stop();
   }
 
+  /** Shuts everything down. Advances virtual time briefly, so that the clients' and nodes' closing timers can fire. */
   async #close(): Promise<void> {
     this.workloadRunner.stopped = true;
     this.#coordination.stop();

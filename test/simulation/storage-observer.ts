@@ -1,6 +1,9 @@
-/** Observes the calls to a node's storage. */
+/** Receives notifications from the wrappers around a simulated node's storage engine (observed-storage.ts). */
 export interface StorageObserver {
-  /** Called with records that are submitted to the WAL. The buffer is valid only during the call. */
+  /**
+   * Called with the encoded log entries in `records[start..end)` when they are submitted to the WAL. The buffer is
+   * valid only during the call.
+   */
   onRecords(slab: Uint8Array, start: number, end: number): void;
   /** Called when the simulated disk has new work. */
   onWorkQueued(): void;

@@ -27,7 +27,8 @@ export class Summary {
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
-    // Runs with cross-shard transactions are shorter, so their cross-shard counts are checked instead.
+    // Runs with cross-shard transactions (which have prepare commands) are shorter. They are left out of the median,
+    // and judged by their cross-shard counts instead.
     if (!crossShardCounts.prepares) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
@@ -49,6 +50,7 @@ export class Summary {
     return [this.#operations, this.#elections, this.#faults].map(medianOf);
   }
 
+  /** The statistics as one line of text. */
   get line(): string {
     const [perSecond, perCpuSecond] = [this.#realMs, this.#cpuMs].map((ms) => (value: number): string => {
       return Math.round((value * 1_000) / ms).toLocaleString('en');

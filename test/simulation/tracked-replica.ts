@@ -5,14 +5,18 @@ import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';
 import type { SimulatedNode } from './node.js';
 
-/** The simulator's view of one replica: its live Raft state, and a model of what its disk should contain. */
+/**
+ * The simulator's view of one replica, a Raft group's copy on one node: its live Raft state, and a model of what its
+ * disk should contain. It outlives the node's processes.
+ */
 export class TrackedReplica {
   readonly node: SimulatedNode;
   readonly group: number;
   /** The expected contents of the disk. */
   image = new DiskImage();
   /**
-   * The disk's contents before a wipe, rollback or bit rot. The votes and acknowledgements in it were valid when sent.
+   * The disk's contents before it was wiped, rolled back to an older copy or corrupted. Null if none of that happened.
+   * The votes and acknowledgements that it backed were valid when they were sent.
    */
   lostImage: DiskImage | null = null;
   /** Whether the replica's removal has started. It must not send or write anything from then on. */
@@ -24,7 +28,8 @@ export class TrackedReplica {
   #driver: Replica<PendingRequest> | null = null;
 
   /**
-   * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
+   * @param id - The replica id. Pass 0 for the meta group, whose replica ids are node ids, because a joining node has
+   *   no id yet.
    */
   constructor(node: SimulatedNode, group: number, id: ReplicaId) {
     this.node = node;

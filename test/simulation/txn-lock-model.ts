@@ -1,4 +1,12 @@
 // An independent model of a group's transaction locks, computed from its log. See docs/log-format.md.
+//
+// A cross-shard transaction is a two-phase commit. One shard, the coordinator, executes it, and the others are
+// participants. It logs four commands:
+//
+// - prepare: a participant locks its keys, and returns their values (the read set). `number` is the coordinator.
+// - import: the coordinator copies the read set into its log. `number` is the term in which it may be used.
+// - decide: the coordinator ends the import, and produces the changes (the write set).
+// - resolve: the participant applies the write set, and unlocks the keys. `number` is the write set's highest revision.
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
@@ -85,6 +93,7 @@ function encodeLockId(participant: number, coordinator: number, revision: number
   return hex(lockId);
 }
 
+/** Returns the keys of a read set. An item's header has the key length at byte 2 and the value length at byte 4. */
 function keysOfReadSet(readSet: Uint8Array): string[] {
   const view = new DataView(readSet.buffer, readSet.byteOffset, readSet.length);
   const keys: string[] = [];

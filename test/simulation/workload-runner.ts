@@ -40,7 +40,8 @@ export interface WorkloadRunnerDeps {
 
 const RETRY_MS = 50;
 /**
- * Multiplies the think time after a failed call, because calls with unknown outcomes make a history expensive to check.
+ * Multiplies the pause after a failed call. This limits the calls with unknown outcome, which make a history expensive
+ * to check.
  */
 const BACKOFF_FACTOR = 5;
 /** After this many writes with unknown outcome, a caller whose last call failed only reads until a call succeeds. */
@@ -49,7 +50,7 @@ const UNKNOWN_WRITES_MAX = 48;
 /** The time that a client has to move from a node without a leader to one that can serve it. */
 const FIND_LEADER_TIMEOUT_MS = 10_000;
 
-/** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. */
+/** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. The final reads use index 99. */
 const CALLER_IDS_PER_CLIENT = 100;
 
 /** A simulated client process. */
@@ -124,7 +125,7 @@ export class WorkloadRunner {
       const deadline = this.#deps.time.now() + FIND_LEADER_TIMEOUT_MS;
       let succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
       while (!succeeded && client.discoversNodes && this.#deps.time.now() < deadline) {
-        // A failure may take no virtual time.
+        // Wait before retrying, because a failed call may not have advanced virtual time.
         await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve));
         succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
       }
@@ -137,7 +138,7 @@ export class WorkloadRunner {
     await Promise.all(this.#clients.map((client) => client.close()));
   }
 
-  /** Schedules a caller's next call after a random think time, which is longer if the previous call failed. */
+  /** Schedules a caller's next call after a random pause, which is longer if the previous call failed. */
   #scheduleNextCall(client: WorkloadClient, caller: number, state: CallerState, succeeded = true): void {
     const { options, workload, prng } = this.#deps;
     client.clock.after(prng.exponential(options.thinkMs * (succeeded ? 1 : BACKOFF_FACTOR)), () => {
@@ -196,7 +197,10 @@ class SimulatedClient implements WorkloadClient {
   readonly id: number;
   readonly clock: ProcessClock;
   #store: Store | null = null;
-  /** The history of the cluster to which the client connected. It identifies that cluster. */
+  /**
+   * The history that was being recorded when the client connected. A recreated cluster gets a new history, so this
+   * identifies the cluster.
+   */
   #connectedHistory: HistoryRecorder | null = null;
   readonly #deps: WorkloadRunnerDeps;
   #client: Client | null = null;
@@ -230,7 +234,7 @@ class SimulatedClient implements WorkloadClient {
     } catch (error) {
       if (isWrongCluster(error) && this.#store === store) {
         this.#store = null;
-        this.connect(); // as docs/api.md recommends
+        this.connect(); // reconnect, as an application should
       }
       throw error;
     }

@@ -1,4 +1,5 @@
-// Generates client requests: operations of every kind on a few keys, in which every written value is unique.
+// Generates client requests: operations of every kind on a few keys, in which every written value is unique. A revision
+// is the number that the store assigns to a write. `~` sorts after all digits, so ranges use it as an upper bound.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/prng.js';
@@ -26,8 +27,8 @@ export interface WorkloadOptions {
   readonly readFraction: number;
   readonly valueBytes: number;
   /**
-   * A positive value means that there may be several shards. Range deletions then have no limit, because the effect of
-   * a limited one on a single key cannot be checked.
+   * The run option of the same name. A positive value means that there may be several shards. Range deletions then have
+   * no limit, because the effect of a limited one on a single key cannot be checked.
    */
   readonly placementEveryMs?: number;
 }
@@ -49,7 +50,7 @@ export class Workload {
   #counter = 0;
   /** The most recent successful transaction. */
   #lastTransaction: { readonly keys: readonly string[]; readonly revision: number } | null = null;
-  /** Revision conditions that held at the most recent cross-shard read. */
+  /** Conditions that require the revisions which the most recent cross-shard read returned. */
   #lastReadConditions: readonly Condition[] = [];
 
   constructor(options: WorkloadOptions, prng: Prng) {
@@ -105,9 +106,7 @@ export class Workload {
     return (this.#options.placementEveryMs ?? 0) > 0;
   }
 
-  /**
-   * Returns a cross-shard read. It often reads the keys of the last transaction, whose locks may still be unresolved.
-   */
+  /** Returns a cross-shard read. It often reads the keys of the last transaction, which may still be locked. */
   #crossShardRead(): WorkloadRequest {
     const prng = this.#prng;
     if (prng.chance(0.1))
@@ -149,8 +148,8 @@ export class Workload {
   }
 
   /**
-   * Returns a unique suffix to append. It is short because lists keep growing, and ends with ';' so that they can be
-   * parsed.
+   * Returns a unique suffix to append. It is short because lists keep growing, and ends with ';' so that the checker
+   * can split a list into its suffixes.
    */
   #uniqueSuffix(): string {
     return `${++this.#counter};`;
@@ -197,7 +196,7 @@ export class Workload {
   }
 
   #increment(): WorkloadRequest {
-    const [key, by] = [this.#randomKey('n'), ++this.#counter]; // unique, so a sum mostly reveals its increments
+    const [key, by] = [this.#randomKey('n'), ++this.#counter]; // unique, so a sum usually shows which increments it has
     return { input: { op: 'increment', key, by }, call: (store) => store.increment(key, by) };
   }
 
@@ -211,7 +210,7 @@ export class Workload {
     };
   }
 
-  /** Returns a random condition, chosen so that both outcomes occur. */
+  /** Returns a random condition, which sometimes holds and sometimes fails. */
   #condition(key: string): Condition {
     return this.#prng.chance(0.7)
       ? { key, exists: this.#prng.chance(0.5) }

@@ -1,4 +1,5 @@
-// The end-to-end test of the quick tier: three real processes, used through every interface, while the leader is killed.
+// The end-to-end test that `npm test` runs by default: three real processes are used through every interface while the
+// leader is killed.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
@@ -101,7 +102,8 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   );
   await assertVisible(interfaces, Object.keys(interfaces), 'before');
 
-  // The killed node returns as an embedded Store. When the third node is killed too, no quorum exists without it.
+  // The killed node is restarted inside this process, as an embedded `Store`. The third node is then killed too, so the
+  // embedded node is needed for a quorum.
   const peers = Object.fromEntries(
     cluster
       .peersFlag()

@@ -24,10 +24,12 @@ export async function transfer(kv: TextKeyValue, prng: Prng, counterKey: string)
   ]);
 }
 
+/** Returns the sum of all balances, read in one atomic `getMany`. */
 export async function sumByGetMany(kv: TextKeyValue): Promise<number> {
   return (await kv.getMany(ACCOUNTS)).reduce((sum, entry) => sum + Number(entry?.value ?? 0), 0);
 }
 
+/** Returns the sum of all balances, read by scanning a point-in-time snapshot. */
 export async function sumByScan(kv: TextKeyValue): Promise<number> {
   let sum = 0;
   for await (const { key, value } of kv.scan({ snapshot: true })) if (ACCOUNTS.includes(key)) sum += Number(value);

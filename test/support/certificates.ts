@@ -11,7 +11,9 @@ import { parseHostPort } from '../../ts/transport/address.js';
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
 
 export const [TRUSTED_CA, UNTRUSTED_CA] = await Promise.all([createAuthority(), createAuthority()]);
+/** The certificate of the trusted CA, named like the TLS option that it is passed as. */
 export const ca = TRUSTED_CA.cert;
+/** Overrides for a certificate that expired half a day ago. */
 export const EXPIRED = { days: -0.5 };
 export const ANY_LOCAL_PORT = '127.0.0.1:0';
 

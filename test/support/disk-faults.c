@@ -69,6 +69,7 @@ static int inject_read_reset(int fd) {
   return 1;
 }
 
+// Declares `real`, a pointer to the libc function that is being intercepted.
 #define REAL(type, name, ...)                        \
   static type (*real)(__VA_ARGS__);                  \
   if (!real) real = (type(*)(__VA_ARGS__))dlsym(RTLD_NEXT, name)

@@ -6,6 +6,7 @@ import { buildProgram } from '../../ts/cli/program.js';
 
 const PROGRAM = buildProgram(PROCESS_IO, () => undefined);
 
+/** Returns the long options, such as `--json`, that occur in `text`. */
 export function optionsIn(text: string): string[] {
   return text.match(/(?<![\w-])--[a-z][a-z-]*/g) ?? [];
 }

@@ -17,12 +17,13 @@ export type AssertGolden = (label: string, text: string) => void;
  *
  * Updating keeps sections that are no longer used: delete the file first to drop them.
  *
- * Use it only where no code or value identifies the behaviour, and assert the code as well. Temporary directories and
- * the ports of addresses are masked; the caller masks any other part of the text that varies between runs.
+ * Use golden text only where no error code or value identifies the behaviour. If there is an error code, assert it as
+ * well. Temporary directories and the ports of addresses are masked; the caller masks any other part of the text that
+ * varies between runs.
  *
  * @example
  * const assertGolden = goldenFile(import.meta.url);
- * assertGolden('restore from a pipe', ran.stderr);
+ * assertGolden('restore from a pipe', result.stderr);
  */
 export function goldenFile(testModuleUrl: string): AssertGolden {
   const test = relative(join(ROOT, 'build'), fileURLToPath(testModuleUrl));
@@ -32,7 +33,8 @@ export function goldenFile(testModuleUrl: string): AssertGolden {
   return (label, text) => {
     const actual = mask(text).trimEnd();
     assert.notEqual(actual, '', `"${label}": there is no text to compare`);
-    // A label that is used twice is rewritten only once, so that text that varies fails during the update.
+    // If a label is used twice, only its first text is written. The second is compared with it, so text that varies
+    // fails even during an update.
     if (UPDATE_GOLDEN && !updated.has(label)) {
       updated.add(label);
       writeFileSync(path, format(sections.set(label, actual)));
@@ -57,6 +59,7 @@ function mask(text: string): string {
     .replaceAll(/(\d+\.\d+\.\d+\.\d+|localhost|\]):\d+/g, '$1:<port>');
 }
 
+/** Parses a golden file into texts by label. Each section starts with a line `=== <label>`. */
 function parse(text: string): Map<string, string> {
   const sections = text.split(/^=== /m).slice(1);
   return new Map(

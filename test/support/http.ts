@@ -1,4 +1,5 @@
-// Helpers for server tests: the HTTP backends, and minimal HTTP, TCP and WebSocket clients that can send invalid input.
+// Helpers for server tests: minimal HTTP, TCP and WebSocket clients that can send invalid input, and a way to run an
+// HTTP backend (the library that serves HTTP and WebSocket) without a node.
 import { once } from 'node:events';
 import { Agent, request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import { connect, type Socket } from 'node:net';
@@ -18,8 +19,8 @@ import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { RequestMemory } from '../../ts/server/request-memory.js';
 
 /**
- * Every server test runs on each of these backends. uWebSockets.js is a dev dependency, so it must load wherever the
- * tests run.
+ * Every server test runs on both backends: uWebSockets.js, and `node:http` with `ws`. uWebSockets.js is optional for
+ * users, but it is a dev dependency, so the tests can rely on it.
  */
 export const HTTP_BACKENDS: readonly BackendKind[] = ['uws', 'ws'];
 

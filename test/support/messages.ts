@@ -1,4 +1,5 @@
-// Assertions on messages that need no edit when a message is reworded: codes, the values it names, and golden text.
+// Assertions on error messages and CLI output that need no edit when the text is reworded. They check the error code
+// and the values that the text names, or compare the text with a golden file (see golden.ts).
 import assert from 'node:assert/strict';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { type AssertGolden, maskTemporaryDirectories } from './golden.js';

@@ -1,4 +1,5 @@
-// Builds a fake next version of eraft for upgrade tests: the current build with one more feature level.
+// Builds a fake next version of eraft for upgrade tests: the current build with one more feature level. A feature level
+// is like etcd's cluster version: the cluster raises it once all nodes support the new one.
 import { cpSync, mkdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -7,6 +8,7 @@ const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
 export const NEXT_VERSION = '99.0.0';
 
+/** Replaces ts/base/version.js. It wraps the original module, which is renamed to version-before.js. */
 const VERSION_MODULE = `
 import { BUILD as BEFORE } from './version-before.js';
 export const VERSION = '${NEXT_VERSION}';

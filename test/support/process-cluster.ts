@@ -128,7 +128,10 @@ export class ProcessCluster {
     while (!node.log.includes(text)) await once(node.output, 'log');
   }
 
-  /** Resolves when every node knows the directory id of every peer. */
+  /**
+   * Resolves when every node knows the `uid` of every peer: the random id of the peer's data directory, by which a
+   * wiped or swapped directory is detected.
+   */
   async waitForMembership(): Promise<void> {
     for (;;) {
       const statuses = await Promise.all(this.#nodes.map((node) => fetchOwnStatus(node)));
@@ -275,6 +278,7 @@ export class ProcessCluster {
     return { ...process.env, LD_PRELOAD: this.#faultLibraryPath, ERAFT_DISK_FAULTS: this.#faultFilePrefix(id) };
   }
 
+  /** Returns the port under which `peer` appears in the `--peers` flag of node `id`. */
   #portFrom(id: number, peer: NodeProcess): number {
     // If the node advertised its real port, its peers would bypass the proxies.
     if (this.#links.size > 0 && id === peer.id) return UNUSED_PORT;
@@ -321,6 +325,7 @@ async function fetchOwnStatus(node: NodeProcess): Promise<NodeStatus | undefined
   return nodes.find((candidate) => candidate.id === node.id);
 }
 
+/** Returns the term and the leader as this node sees them. Both are 0 if unknown. */
 async function leaderView(node: NodeProcess): Promise<{ id: number; term: number; leader: number }> {
   const status = await fetchOwnStatus(node);
   return { id: node.id, term: status?.term ?? 0, leader: status?.leader ?? 0 };

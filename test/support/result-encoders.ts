@@ -1,4 +1,6 @@
-// Builds response bodies with the generated FlatBuffers code, so that they are independent of the decoders under test.
+// Builds the bodies of write, read and scan responses. It uses the generated FlatBuffers code, so that the bytes do not
+// depend on the hand-written decoders under test. proto/command.fbs describes the fields. FlatBuffers vectors are built
+// back to front.
 import { Builder } from 'flatbuffers';
 import { EntryHeader } from '../../ts/proto/generated/command/entry-header.js';
 import * as wire from '../../ts/proto/generated/command.js';
@@ -77,6 +79,7 @@ function buildEntryVectors(
   const data = builder.endVector();
   startVector(builder, entries.length);
   for (const entry of [...entries].reverse()) {
+    // The two flags are stored in the top bits of the key length.
     const flags = (entry.present ? 0x8000_0000 : 0) + (entry.valueOmitted ? 0x4000_0000 : 0);
     const length = entry.valueLength ?? entry.value?.length ?? 0;
     EntryHeader.createEntryHeader(builder, length, (entry.key?.length ?? 0) + flags, BigInt(entry.revision ?? 0));

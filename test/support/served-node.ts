@@ -10,7 +10,7 @@ export interface ServedNode {
   readonly node: KvNode;
 }
 
-/** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
+/** Starts a single-node cluster and its server, runs `body`, then closes both and deletes the data directory. */
 export async function withServedNode(
   backend: BackendKind,
   body: (served: ServedNode) => Promise<void>,
@@ -26,7 +26,7 @@ export async function withServedNode(
   });
 }
 
-/** Starts a standalone node and its server. With port 0, the OS chooses the port. */
+/** Starts a single-node cluster and its server. With port 0, the OS chooses the port. */
 export async function startServedNode(
   backend: BackendKind,
   dir: string,

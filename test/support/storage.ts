@@ -1,4 +1,7 @@
-// Drives the storage engine directly, in place of the multi-Raft layer.
+// Drives the storage engine (the Rust WAL and RocksDB state machine) directly, without Raft.
+//
+// A record is one encoded log entry: a header, followed by client batches of commands. The engine works on its own
+// threads, so the driver submits work, waits for progress and then takes the output from a queue.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -56,7 +59,7 @@ export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array 
 
 const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
-/** Encodes one part of a record: length, tag, bytes and padding to a multiple of 8. */
+/** Encodes one batch as it is framed inside a record: length, tag, bytes and padding to a multiple of 8. */
 export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(padded(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
@@ -66,12 +69,14 @@ export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
   return out;
 }
 
+/** The response to an asynchronous request, such as a read or a scan. `tag` identifies the request. */
 export interface StorageResponse {
   readonly tag: number;
   readonly status: number;
   readonly bytes: Uint8Array;
 }
 
+/** The results of one executed log entry: one encoded `ResultBatch` per client batch. */
 export interface EntryResult {
   readonly lastIndex: number;
   readonly term: number;
@@ -80,8 +85,8 @@ export interface EntryResult {
 }
 
 /**
- * Wraps a storage handle for a single-replica group. It tracks the log position, builds records and waits for the
- * engine.
+ * Acts as the leader of a single-replica Raft group on one storage engine. It tracks the log position, builds records
+ * and waits for the engine.
  */
 export class StorageDriver {
   readonly storage: Storage;
@@ -128,7 +133,10 @@ export class StorageDriver {
     this.nextRevision = Math.max(group.nextRevision, 1);
   }
 
-  /** Builds and seals the next record from these batches. Without batches, builds a no-op entry. */
+  /**
+   * Builds the next record from these batches, including its header and checksum. Without batches, builds a no-op
+   * entry.
+   */
   buildRecord(...batches: readonly Uint8Array[]): Uint8Array {
     const payload = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
@@ -138,7 +146,7 @@ export class StorageDriver {
       slab.set(encodePart(0, batch), offset);
       offset += BATCH_HEADER_BYTES + padded(batch.length);
       const commands = this.storage.log.verifyBatch(batch, 0, batch.length);
-      assert.ok(commands > 0, `refused: ${commands}`);
+      assert.ok(commands > 0, `verifyBatch rejected the batch with code ${commands}`);
       count += commands;
     }
     this.lastIndex++;
@@ -150,8 +158,8 @@ export class StorageDriver {
       kind,
       GROUP,
       this.lastIndex,
-      1,
-      0,
+      1, // term
+      0, // timestamp
       this.nextRevision,
       count,
     );
@@ -193,7 +201,7 @@ export class StorageDriver {
     const sequence = this.submit(...batches);
     const { lastIndex } = this;
     await this.waitUntil(() => this.storage.poll().durableSeq >= sequence);
-    this.storage.stateMachine.apply(GROUP, lastIndex, true, true);
+    this.storage.stateMachine.apply(GROUP, lastIndex, /* wantResults */ true, /* isUrgent */ true);
     await this.waitUntil(() => this.storage.stateMachine.appliedIndex(GROUP) >= lastIndex);
   }
 
@@ -205,6 +213,7 @@ export class StorageDriver {
     return bytes === -2 ? null : Buffer.from(out.subarray(0, bytes)).toString();
   }
 
+  /** Takes the queued results of executed entries. `RESULT_RECORD_HEADER_BYTES` documents the layout. */
   takeResults(): EntryResult[] {
     const out = new Uint8Array(4 * MiB);
     const bytes = this.storage.stateMachine.takeResults(out, 0);
@@ -227,6 +236,7 @@ export class StorageDriver {
     return entryResults;
   }
 
+  /** Takes the queued responses. `RESPONSE_HEADER_BYTES` documents the layout. */
   takeResponses(): StorageResponse[] {
     const out = new Uint8Array(8 * MiB);
     const bytes = this.storage.takeResponses(out, 0);
@@ -256,7 +266,11 @@ export class StorageDriver {
   }
 }
 
-/** Encodes the body of a forward scan over all keys. */
+/**
+ * Encodes the body of a forward scan over all keys.
+ *
+ * @param snapshot - 0 to read the current state, 1 to open a read snapshot, or the id of an open one.
+ */
 export function fullScanRequest(limit: number, snapshot: number): Uint8Array {
   const request = {
     linearizable: true,

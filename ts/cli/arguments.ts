@@ -9,7 +9,10 @@
 import type { Command, Option } from 'commander';
 import { UsageError } from './exit.js';
 
-/** Reorders `argv` so that the options come first and the operands follow `--`, where commander does not parse them. */
+/**
+ * Reorders `argv` so that the options come first and the operands follow `--`, where commander (the argument parser)
+ * does not interpret them. Commands whose first argument is not a key are left unchanged.
+ */
 export function separateOptionsFromOperands(program: Command, argv: readonly string[]): string[] {
   const command = program.commands.find((subcommand) => subcommand.name() === argv[0]);
   if (command !== undefined && command.commands.length > 0)
@@ -82,6 +85,9 @@ function looksLikeOption(command: Command, text: string | undefined): boolean {
   return text !== undefined && findOption(command, text) !== undefined;
 }
 
+/**
+ * Stands in for `--help`, which commander does not list in `options`. `required` means that an option takes a value.
+ */
 const HELP_OPTION = { required: false } as const;
 
 function findOption(command: Command, text: string): Pick<Option, 'required'> | undefined {

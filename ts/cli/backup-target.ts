@@ -50,6 +50,7 @@ export function resolveBackupTarget(destination: string, force: boolean, { stdou
       `specify a file in that directory, such as ${path}/all.snap`,
     );
   }
+  // A file under /dev or /proc cannot be replaced by a rename. /dev/shm is an ordinary file system.
   if (stats !== undefined && (!stats.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
     return { kind: 'stream', name: path, write: (bytes) => copyStream(bytes, createWriteStream(path), path) };
   }
@@ -85,6 +86,7 @@ export function discardBackupFile({ partialPath }: { readonly partialPath: strin
   rmSync(partialPath, { force: true });
 }
 
+/** Pipes `bytes` to `output`. Only an output error is wrapped, so that the caller can retry after a source error. */
 async function copyStream(bytes: ByteStream, output: Writable, name: string): Promise<void> {
   let sourceError: unknown;
   const source = async function* (): ByteStream {
@@ -103,7 +105,7 @@ async function copyStream(bytes: ByteStream, output: Writable, name: string): Pr
   }
 }
 
-/** The same limit as in Linux. */
+/** The maximum number of symbolic links to follow, as in Linux. */
 const SYMLINK_HOPS_MAX = 40;
 
 /** Follows symbolic links, including a link to a file that does not exist yet. */

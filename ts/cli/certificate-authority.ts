@@ -19,6 +19,7 @@ export interface CertificateSubject {
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const DAY_MS = 86_400_000;
+/** Ten years, including leap days. */
 const AUTHORITY_VALIDITY_DAYS = 3_653;
 
 export async function createAuthority(): Promise<CertAndKey> {
@@ -30,8 +31,8 @@ export async function createAuthority(): Promise<CertAndKey> {
     keys,
     signingAlgorithm: ALGORITHM,
     extensions: [
-      new x509.BasicConstraintsExtension(true, 0, true),
-      new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, true),
+      new x509.BasicConstraintsExtension(/* ca */ true, /* pathLength */ 0, /* critical */ true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign, /* critical */ true),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
@@ -52,11 +53,13 @@ export async function issueCertificate(
     issuer: issuer.subjectName,
     ...validityPeriod(days),
     publicKey,
-    signingKey: await webcrypto.subtle.importKey('pkcs8', authorityKeyDer, ALGORITHM, false, ['sign']),
+    signingKey: await webcrypto.subtle.importKey('pkcs8', authorityKeyDer, ALGORITHM, /* extractable */ false, [
+      'sign',
+    ]),
     signingAlgorithm: ALGORITHM,
     extensions: [
-      new x509.BasicConstraintsExtension(false, undefined, true),
-      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+      new x509.BasicConstraintsExtension(/* ca */ false, /* pathLength */ undefined, /* critical */ true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, /* critical */ true),
       new x509.ExtendedKeyUsageExtension(hosts.length === 0 ? [clientAuth] : [serverAuth, clientAuth]),
       ...(hosts.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(altNames)]),
       await x509.SubjectKeyIdentifierExtension.create(publicKey),
@@ -67,7 +70,7 @@ export async function issueCertificate(
 }
 
 function generateKeyPair(): Promise<webcrypto.CryptoKeyPair> {
-  return webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+  return webcrypto.subtle.generateKey(ALGORITHM, /* extractable */ true, ['sign', 'verify']);
 }
 
 /** The period starts one day in the past, to tolerate clock skew. */

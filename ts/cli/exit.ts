@@ -63,6 +63,7 @@ export function renderError(error: unknown): string {
   if (!/^\s*do:/m.test(error.message)) lines.push(`  do:   ${ADVICE[error.code]}`);
   const exit = `(exit ${exitCodeOf(error)})`;
   if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exit}${outcomeSuffix(error)}`);
+  // If the message has its own `code:` line, insert the exit code there.
   return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exit}`)}\n`;
 }
 

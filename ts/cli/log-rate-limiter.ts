@@ -4,8 +4,8 @@ import type { Clock, Timer } from '../base/clock.js';
 export const WINDOW_MS = 10_000;
 export const REPEATS_MAX = 100;
 /**
- * The maximum number of message kinds that are tracked per window. Further kinds share one counter per level. The bound
- * is needed because messages may quote untrusted input.
+ * The maximum number of message kinds (see `log`) that are tracked per window. Further kinds share one counter per
+ * level. The bound is needed because messages may quote untrusted input.
  */
 export const KINDS_MAX = 128;
 
@@ -16,7 +16,10 @@ export class LogRateLimiter<Level extends string> {
   readonly #clock: Clock;
   readonly #write: (level: Level, message: string, fields: Fields) => void;
   readonly #counts = new Map<string, number>();
-  /** For each kind that is over the limit, its most recent line, ordered by arrival. */
+  /**
+   * For each kind that is over the limit, its most recent line, ordered by arrival. `endWindow` still writes this line,
+   * so it counts as suppressed only if a newer one replaces it.
+   */
   readonly #latestSuppressed = new Map<string, readonly [Level, string, Fields]>();
   #windowTimer: Timer | undefined;
   #suppressed = 0;

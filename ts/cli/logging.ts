@@ -1,4 +1,5 @@
-// The logger of a node. It writes to stderr, as text or as JSON (using pino).
+// The logger of a node. It writes to stderr, as text or as JSON (using pino). Repeated messages are rate-limited,
+// except for debug lines and audit lines, which record security-relevant events.
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
@@ -53,6 +54,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
   };
 }
 
+/** Uses pino only to format: it writes each line synchronously to `write`, which captures it. */
 function createJsonFormatter(context: LogContext): LineFormatter {
   let line = '';
   const write = (text: string): void => {
@@ -65,7 +67,10 @@ function createJsonFormatter(context: LogContext): LineFormatter {
   };
 }
 
-/** Replaces control characters, so that untrusted input cannot forge log lines or inject terminal escape sequences. */
+/**
+ * Formats a line that starts with the time of day. Control characters are replaced, so that untrusted input cannot
+ * forge log lines or inject terminal escape sequences.
+ */
 const formatTextLine: LineFormatter = (level, message, fields) => {
   const time = new Date().toISOString().slice(11, 23);
   const { node: _, ...otherFields } = serializeFields(fields);

@@ -1,5 +1,5 @@
-// Runs a cluster change that may take a long time. On a terminal it shows a live progress line; otherwise it prints a
-// single notice that it is still waiting.
+// Runs a cluster change that may take a long time, such as moving a shard (a key range with its own Raft group). On a
+// terminal it shows a live progress line; otherwise it prints a single notice that it is still waiting.
 import { EraftError } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
@@ -66,6 +66,7 @@ async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promis
   }
 }
 
+/** A shard is moving while it has learners: they are its new replicas, which are still receiving the data. */
 function describeMoves({ shards }: Configuration): readonly string[] {
   const moving = shards.filter(({ learners }) => learners.length > 0);
   return moving.map(({ id, learners }) => `shard ${id} to node ${learners.join(', ')}`);

@@ -1,4 +1,7 @@
-// Formats the shard table of `eraft status` and `eraft shard`.
+// Formats the shard table of `eraft status` and `eraft shard`. A shard is a key range with its own Raft group. The meta
+// group, which stores the cluster's metadata, is copied to new nodes rather than moved.
+//
+// An operator can pin a shard: `wanted` then lists the chosen nodes, and `wantedLeader` is the chosen leader.
 
 import type { JsonBytes } from '../base/bytes.js';
 import { formatShardOrigin } from '../doctor/shard-messages.js';
@@ -13,7 +16,10 @@ const KEY_LENGTH_MAX = 32;
  */
 const UNAMBIGUOUS_TEXT = /^[^\s"\p{C}]([^"\p{C}]*[^\s"\p{C}])?$/u;
 
-/** Formats a key for a table: simple text as it is, other text in quotes, and binary data in hexadecimal. */
+/**
+ * Formats a key for a table: simple text as it is, other text in quotes, and binary data in hexadecimal. The empty key
+ * is the start of the first shard.
+ */
 export function formatKey(key: JsonBytes): string {
   if (typeof key !== 'string') return truncate(`0x${Buffer.from(key.base64, 'base64').toString('hex')}`);
   if (key === '') return '(first)';

@@ -1,8 +1,7 @@
-// SIGHUP handling. The signal means that the terminal was closed.
+// Chooses the signals that stop a process. SIGHUP, which means that the terminal was closed, needs special handling.
 //
-// `nohup` sets SIGHUP to be ignored, but Node.js resets all signal dispositions at startup, so that setting is lost.
-// `nohup` also redirects terminal output to a file, which can still be detected. So a process stops on SIGHUP only if
-// it writes to a terminal.
+// `nohup` makes a process ignore SIGHUP, but Node.js resets that at startup. However, `nohup` also redirects the output
+// away from the terminal, which can be detected. So a process stops on SIGHUP only if it writes to a terminal.
 
 function writesToTerminal(): boolean {
   return process.stdout.isTTY === true || process.stderr.isTTY === true;

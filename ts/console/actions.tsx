@@ -1,5 +1,5 @@
-// The cluster changes that the console offers. Each one opens a dialog that describes its effect and asks for
-// confirmation.
+// The cluster changes that the web console offers. Each one opens a dialog that describes its effect and asks for
+// confirmation. A shard is a key range with its own Raft group.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ShardStatus } from '../proto/status.js';
@@ -92,7 +92,7 @@ export const transferLeadershipAction = (id: number): ClusterAction => ({
   path: () => `nodes?op=lead&id=${id}`,
 });
 
-/** @param replacements - The nodes that could replace it as a voter. */
+/** @param replacements - The ids of the non-voting nodes that could take over the vote of node `id`. */
 export const removeNodeAction = (id: number, replacements: readonly number[]): ClusterAction => ({
   title: `Remove node ${id}`,
   description:

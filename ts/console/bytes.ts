@@ -1,5 +1,6 @@
 // Converts keys and values, which are arbitrary bytes, to and from editable text. An invisible or non-text byte is
-// escaped as \xNN and a backslash as \\, so the conversion is reversible.
+// escaped as \xNN and a backslash as \\, so the conversion is reversible. `JsonBytes` is how the HTTP API represents
+// bytes: a string for UTF-8 text, or `{ base64 }`.
 import type { JsonBytes } from '../base/bytes.js';
 
 /** Control characters, bidirectional marks, zero-width characters, non-ASCII spaces, and leading or trailing spaces. */
@@ -25,7 +26,9 @@ export function escapeBytes(json: JsonBytes): string {
     .replace(/[^!-~]/g, (char) => toHex([char.charCodeAt(0)], '\\x'));
 }
 
-/** The inverse of `escapeBytes`. */
+/**
+ * The inverse of `escapeBytes`. After the split, literal text is at the even indexes, and escapes are at the odd ones.
+ */
 export function unescapeBytes(text: string): Uint8Array {
   const parts = text.split(/(\\\\|\\x[\da-fA-F]{2})/).flatMap((part, i) => {
     if (i % 2 === 0) return [...utf8(part)];
@@ -37,6 +40,7 @@ export function unescapeBytes(text: string): Uint8Array {
 /** A multiple of 4, so that base64 can be truncated at this length. */
 const PREVIEW_LENGTH = 160;
 
+/** Returns the escaped start of a key or value, for display in a list. */
 export function preview(json: JsonBytes): string {
   const full = typeof json === 'string' ? json : json.base64;
   const head = full.slice(0, PREVIEW_LENGTH);
@@ -51,6 +55,7 @@ export function isPlainText(json: JsonBytes): json is string {
   return typeof json === 'string' && !/(?![\n\t])\p{Cc}|\p{Bidi_Control}/u.test(json);
 }
 
+/** Percent-encodes arbitrary bytes for a URL query. */
 export function encodeQueryBytes(bytes: Uint8Array): string {
   return Array.from(bytes, (byte) =>
     byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : toHex([byte], '%'),

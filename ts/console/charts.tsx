@@ -1,4 +1,5 @@
-// Charts of the last hour. Each chart shows its latest values above it, or the values under the pointer.
+// The web console's charts of the cluster's activity in the last hour, drawn with uPlot. Each chart shows its latest
+// values above it, or the values under the pointer.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import { formatBytes, formatDuration } from '../base/format.js';

@@ -1,4 +1,5 @@
-// Polls the node for the state of the cluster. If the node stops responding, the last state is kept.
+// The web console's view of the cluster, polled from the node that served the page. If the node stops responding, the
+// last state is kept.
 import { useEffect, useState } from 'preact/hooks';
 import { type Diagnosis, diagnose } from '../doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint } from '../doctor/trend.js';
@@ -10,6 +11,7 @@ const POLL_INTERVAL_MS = 1_000;
 /** Short, so that a hung node is not shown as healthy for long. */
 const POLL_TIMEOUT_MS = 6_000;
 
+/** The result of the last successful poll. It is unrelated to Raft snapshots. */
 export interface ClusterSnapshot {
   readonly fetchedAt: Date;
   readonly status: ClusterStatus;
@@ -47,7 +49,7 @@ async function fetchClusterState(previous: ClusterState): Promise<ClusterState> 
     const points = previous.snapshot?.points ?? [];
     const [status, newPoints] = await Promise.all([
       requestJson<ClusterStatus>('status', requestInit),
-      // Ignore a failure: an overloaded node serves only the status.
+      // The chart data is optional: an overloaded node rejects this request, but still serves the status.
       requestJson<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, requestInit).catch(() => []),
     ]);
     return {

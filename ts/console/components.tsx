@@ -3,6 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 const CIRCLE = 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18';
+/** SVG path data, on a grid of 24 by 24. */
 const ICONS = {
   ok: `${CIRCLE}M8 12.5l3 3 5-6`,
   note: `${CIRCLE}M12 11v5M12 8v.01`,

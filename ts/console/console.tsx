@@ -2,9 +2,10 @@
 // bundles it.
 //
 // The console uses only the public HTTP API of its own node. Diagnosis is in ts/doctor, and the server enforces
-// permissions. Never build markup from strings: the content security policy in ts/server/http/console-files.ts forbids it.
+// permissions. Never build markup from strings: the content security policy in ts/server/http/console-files.ts forbids
+// it.
 //
-// Start reading here, then ts/console/cluster-state.ts.
+// Start reading here, then cluster-state.ts.
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type ClusterAction, ConfirmationDialog } from './actions.js';
@@ -26,6 +27,10 @@ function App() {
   return <Session key={sessionNumber} onTokenChange={() => setSessionNumber(sessionNumber + 1)} />;
 }
 
+/**
+ * The console for one user. A user who may not monitor the cluster has no `snapshot` of its state, and sees only the
+ * keys.
+ */
 function Session({ onTokenChange }: { onTokenChange: () => void }) {
   const clusterState = useClusterState();
   const { user, snapshot, error } = clusterState;
@@ -144,6 +149,7 @@ function useTheme(): readonly ['light' | 'dark', () => void] {
     darkSchemeQuery.onchange = () => setDark(prefersDark());
   }, [theme]);
   const toggle = (): void => {
+    // Store an override only if the new theme differs from the system setting.
     if (isDark === darkSchemeQuery.matches) localStorage.setItem('eraft-dark', String(!isDark));
     else localStorage.removeItem('eraft-dark');
     setDark(!isDark);

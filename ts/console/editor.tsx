@@ -1,5 +1,5 @@
-// The dialog that edits one key. Every write is conditional on the revision that the user saw, so it never silently
-// overwrites a concurrent change.
+// The web console's dialog that edits one key. Every write is conditional on the revision (the version number of the
+// key) that the user saw, so it never silently overwrites a concurrent change.
 import { useMemo, useState } from 'preact/hooks';
 import type { JsonBytes } from '../base/bytes.js';
 import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
@@ -126,6 +126,10 @@ function ignoreDoubleClick(event: MouseEvent): void {
   if (event.detail > 1) event.preventDefault();
 }
 
+/**
+ * Writes the key only if it is unchanged. `conflict` is undefined until that condition fails. It then holds the key's
+ * current state, which the next attempt expects instead.
+ */
 function useConditionalWrite(entry: Entry | undefined, onDone: () => void) {
   const [conflict, setConflict] = useState<ConflictingEntry>();
   const [failure, setFailure] = useState('');
@@ -151,7 +155,8 @@ function useConditionalWrite(entry: Entry | undefined, onDone: () => void) {
 }
 
 /**
- * @param focusValue - Focuses the value field instead of the key field, where a repeated Enter would submit the form.
+ * @param focusValue - Focuses the value field initially. If the key field had the focus, the Enter key that opened the
+ *   dialog could repeat and submit the form.
  */
 function ValueFields({ text, hasEscapes, focusValue }: { text: string; hasEscapes: boolean; focusValue: boolean }) {
   return (

@@ -21,6 +21,10 @@ export interface Listing {
   readonly isStale: boolean;
 }
 
+/**
+ * Returns one page of the keys after `after`. If the cluster is unavailable (HTTP 503 or above), falls back to a stale
+ * read.
+ */
 export async function listEntries(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
   const range = `prefix=${encodeQueryBytes(unescapeBytes(prefix))}${after === undefined ? '' : `&gt=${encodeQueryBytes(fromJsonBytes(after))}`}`;
   try {
@@ -60,8 +64,9 @@ export interface WatchState {
 }
 
 /**
- * Watches a prefix, and resumes from the last cursor if the connection breaks. Calls `onUpdate` every
- * `UPDATE_INTERVAL_MS`. Returns a function that stops the watch.
+ * Watches a prefix, using server-sent events. If the connection breaks, the watch resumes from the last cursor, which
+ * the server sends as the event id. HTTP 410 means that the cursor is too old, so the watch restarts without it. Calls
+ * `onUpdate` every `UPDATE_INTERVAL_MS`. Returns a function that stops the watch.
  */
 export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) => void): () => void {
   let watchState: WatchState = { statusText: 'Connecting…', changes: [] };

@@ -1,4 +1,4 @@
-// The Keys view: browses, watches and edits keys by prefix.
+// The web console's Keys view: browses, watches and edits keys by prefix. The empty prefix stands for all keys.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { JsonBytes } from '../base/bytes.js';
 import { formatBytes, formatCount } from '../base/format.js';
@@ -33,6 +33,7 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
   const [position, setPosition] = useState<ListPosition>({ prefix: readable[0] ?? '', pageEndKeys: [] });
   const [isWatching, setWatching] = useState(false);
   const [watchState, setWatchState] = useState<WatchState>();
+  // Undefined while the editor is closed. Without an `entry`, the editor creates a new key.
   const [editorState, setEditorState] = useState<{ entry?: Entry }>();
   const { prefix, pageEndKeys } = position;
   useLayoutEffect(
@@ -45,8 +46,9 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
       setPosition({ prefix, pageEndKeys: [...pageEndKeys, listing?.entries.at(-1)?.key ?? ''].slice(0, page) });
   };
   const closeEditor = (): void => {
+    // A late response from this editor must not close one that was opened afterwards.
     setEditorState((current) => (current === editorState ? undefined : current));
-    setPosition((current) => ({ ...current }));
+    setPosition((current) => ({ ...current })); // a new object makes the list reload
   };
   return (
     <section aria-label="Keys">
@@ -114,6 +116,7 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
 }
 
 interface ListingState {
+  /** The position that `listing` belongs to. It differs from the current position while a page is loading. */
   readonly loadedFor?: ListPosition;
   readonly listing?: Listing;
   readonly failure?: string;

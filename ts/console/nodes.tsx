@@ -1,4 +1,5 @@
-// The table of nodes in the Overview.
+// The table of nodes in the web console's Overview. Roles are those in the meta group, the Raft group that stores the
+// cluster's metadata.
 import { formatBytes, formatCount, formatDuration } from '../base/format.js';
 import { assessGroups, isParticipating } from '../doctor/group-health.js';
 import { LAG_ENTRIES_MAX } from '../doctor/groups.js';
@@ -71,6 +72,7 @@ export function NodeTable({ status, startAction }: { status: ClusterStatus; star
   );
 }
 
+/** Returns the text of the badge, and the CSS class that sets its colour. */
 function roleBadge(node: NodeStatus, isVoter: boolean): readonly [name: string, tone: string] {
   if (!isParticipating(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];

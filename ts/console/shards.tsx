@@ -1,4 +1,5 @@
-// The Shards view: a table of all shards with their replicas, health and actions.
+// The web console's Shards view: a table of all shards with their replicas, health and actions. A shard is a key range
+// with its own Raft group. `status.shards` is absent until the first split, and the only shard then has no actions.
 import { useState } from 'preact/hooks';
 import { formatBytes, formatCount, formatIdList } from '../base/format.js';
 import { idsOf } from '../doctor/finding.js';
@@ -26,6 +27,7 @@ const REPLICA_ROLE_LABELS = {
   learner: 'is receiving a copy',
   unavailable: 'is unavailable',
 };
+/** For each state, the text of its badge and the CSS class that sets its colour. */
 const STATE_BADGES = {
   healthy: ['available', 'ok'],
   degraded: ['replica missing', 'warning'],

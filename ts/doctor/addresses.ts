@@ -1,4 +1,6 @@
-// Checks that the nodes can reach each other, and that they are reachable at the addresses they advertise to clients.
+// The doctor's check that the nodes can reach each other, and that they are reachable at the addresses they advertise
+// to clients. A probe is the result of requesting the status from one address. A link is one node's view of its
+// connection to a peer.
 import { formatCount, formatIdList } from '../base/format.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 
@@ -21,7 +23,7 @@ export const checkAddresses: Check = function* (input) {
   }
   yield* checkEndpoints(input);
   yield* checkAdvertisedAddresses(input);
-  // Nodes with an identity mismatch are reported by groups.ts.
+  // Skip nodes that run with the wrong data directory (`identityMismatch`): groups.ts reports those.
   const ids = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
   const links = reachableNodes
     .filter(({ id }) => ids.includes(id))

@@ -1,10 +1,11 @@
-// Checks certificate expiry, and whether TLS is fully enabled.
+// The doctor's check of certificate expiry, and of whether TLS is fully enabled. A node's `vitals` are its own health
+// measurements, which include its clock.
 import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
 const DAY_MS = 86_400_000;
-/** Less than 30 days, the time before expiry at which most automated certificate authorities renew. */
+/** Most automated certificate authorities renew 30 days before expiry, so this warns only after a missed renewal. */
 const EXPIRY_WARNING_MS = 21 * DAY_MS;
 const EXPIRY_CRITICAL_MS = 3 * DAY_MS;
 

@@ -1,4 +1,5 @@
-// The types that all doctor checks share.
+// The types that all checks of `eraft doctor` share. A check examines the cluster's status, and reports each problem as
+// a finding.
 import type { ClusterStatus, NodeStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 

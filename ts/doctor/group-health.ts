@@ -1,4 +1,5 @@
-// Derives the health of each Raft group from the cluster status.
+// Derives the health of each Raft group from the cluster status. Each shard (key range) is served by one group. Group
+// 1, the meta group, stores the cluster's metadata.
 import type { ClusterStatus, NodeStatus, ShardStatus } from '../proto/status.js';
 import type { FollowerLag } from '../proto/vitals.js';
 import { idsOf } from './finding.js';
@@ -8,9 +9,13 @@ export interface GroupHealth extends ShardStatus {
   readonly missing: readonly number[];
   /** `down`: no quorum. `leaderless`: a quorum but no leader. `degraded`: serving, but some voters are missing. */
   readonly state: 'down' | 'leaderless' | 'degraded' | 'healthy';
+  /** How far the group's followers are behind, as reported by its leader. */
   readonly lags: readonly FollowerLag[];
 }
 
+/**
+ * Returns whether the node takes part in Raft, as opposed to being unreachable, failed, removed or not yet initialized.
+ */
 export function isParticipating({ role }: NodeStatus): boolean {
   return ['leader', 'follower', 'candidate', 'preCandidate'].includes(role);
 }

@@ -1,4 +1,7 @@
-// Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
+// The doctor's checks that every Raft group has a quorum and a leader, and that every node participates in replication.
+//
+// Each shard (key range) is served by one group. The meta group stores the cluster's metadata, and also all keys until
+// the first split. A node's `vitals` are the health measurements that it reports.
 import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
@@ -167,6 +170,10 @@ function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInp
   };
 }
 
+/**
+ * `identityMismatch`: the node runs with another data directory than the cluster has recorded for it. `uninitialized`:
+ * the node has never voted or acknowledged an entry.
+ */
 const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
   identityMismatch:
@@ -176,6 +183,10 @@ const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
     'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',
 };
 
+/**
+ * A `problem` that only reports the progress of an incoming snapshot (`receiving`) does not count. Being uninitialized
+ * is normal until the cluster has formed.
+ */
 function isUnhealthy(node: NodeStatus, isFormed: boolean): boolean {
   if (node.problem !== undefined && node.vitals?.receiving !== true) return true;
   return node.role === 'uninitialized' ? isFormed : !isParticipating(node);

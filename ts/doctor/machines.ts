@@ -1,19 +1,25 @@
-// Checks the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
+// The doctor's checks of the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
+//
+// A node's `vitals` are the health measurements that it reports. The feature level is the version of replicated
+// behaviour that all nodes support.
 import { formatBytes, formatDuration, formatIdList } from '../base/format.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 import { assessGroups } from './group-health.js';
 
-/** An fsync takes 1 to 2 ms on an SSD, and up to 10 ms on a cloud volume. */
+/** A disk is reported as slow above this. An fsync takes 1 to 2 ms on an SSD, and up to 10 ms on a cloud volume. */
 const SYNC_MS_MAX = 25;
 /** The minimum number of fsyncs needed to judge a disk's latency. */
 const SYNCS_MIN = 10;
 const STALLED_MS = 1_000;
-/** Twice the default size limit of the log. */
+/**
+ * The free space below which a disk is reported: twice the default size limit of the log. A small disk needs only a
+ * quarter of its size, but every disk needs room for a second copy of the store.
+ */
 const FREE_BYTES_MIN = 1024 ** 3;
 const CLOCK_SKEW_MS_MAX = 1_000;
 /** A server accepts 4,096 WebSocket connections by default, and the store needs additional file descriptors. */
 const FILE_LIMIT_MIN = 8_192;
-/** Just below 75% of the limit, at which a server stops accepting connections. */
+/** The share of the file limit above which a warning is given. A server stops accepting connections at 75%. */
 const FILE_USAGE_RATIO_MAX = 0.7;
 
 const FREE_SPACE_REMEDY =
@@ -22,6 +28,7 @@ const FREE_SPACE_REMEDY =
 export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   const fullNodeIds = idsOf(reachableNodes.filter(({ diskFull }) => diskFull === true));
   if (fullNodeIds.length > 0) {
+    // Writes stop if full disks cost a shard its quorum. A shard that is already down is reported by groups.ts.
     const stopsWrites = assessGroups(status).shards.some(({ nodes, missing, state }) => {
       return (
         state !== 'down' &&

@@ -1,4 +1,5 @@
-// Messages about shard splits and blocked transactions, shared by the CLI and the web console.
+// Messages about shard splits and blocked transactions, shared by the CLI and the web console. A shard is a key range
+// with its own Raft group. It splits automatically when its size or load exceeds a limit.
 import { formatBytes, formatCount } from '../base/format.js';
 import type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 import type { ClusterStatus } from '../proto/status.js';
@@ -7,6 +8,10 @@ function formatOverLimit(dimension: keyof SplitLimits, limit: number): string {
   return `over ${dimension === 'size' ? formatBytes(limit) : `${formatCount(limit, 'operation')}/s`}`;
 }
 
+/**
+ * Describes the split that created a shard: `from` is the parent shard, and `by` the cause. Shard 1 holds all keys
+ * before the first split.
+ */
 export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {
   return `from ${from === 1 ? 'the whole store' : from} ${by === 'manual' ? 'manually' : `by ${by} (${formatOverLimit(by, limit)})`}`;
 }
@@ -29,6 +34,10 @@ export function unsplitShardWarnings({ nodes, shards }: ClusterStatus): string[]
     );
 }
 
+/**
+ * Returns one line for each shard whose keys have been locked for a long time by a cross-shard transaction. The
+ * coordinator is the shard that decides the outcome of the two-phase commit.
+ */
 export function blockedTransactionWarnings({ nodes }: ClusterStatus): string[] {
   return nodes
     .flatMap(({ blockedTransactions = [] }) => blockedTransactions)

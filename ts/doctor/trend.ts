@@ -1,4 +1,5 @@
-// Computes the time series for the last hour of a cluster. Each point is derived from two consecutive statuses.
+// Computes the time series for the web console's charts of the last hour. Each point is the difference between the
+// `vitals` (cumulative counters and other measurements) in two consecutive statuses of the cluster.
 import type { NodeStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
@@ -17,6 +18,9 @@ export interface TrendPoint {
   readonly storeBytes: number;
 }
 
+/**
+ * A node that restarted between the two statuses is left out of rates and latencies, because its counters were reset.
+ */
 export function computeTrendPoint(
   timeMs: number,
   previousNodes: readonly NodeStatus[],

@@ -3,57 +3,77 @@
 import { assertSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 
+/** The resource limits of a server. Each is a positive integer. Sizes are in bytes. */
 export interface ServerLimits {
-  /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. */
+  /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. Default: 4,096. */
   readonly connectionsMax: number;
-  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
+  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. Default: 8,192. */
   readonly socketsMax: number;
-  /** The time allowed from the upgrade to a valid hello frame, or for a Redis client to send a required AUTH. */
+  /**
+   * The time allowed from the upgrade to a valid hello frame, or for a Redis client to send a required AUTH. Default:
+   * 5,000 ms.
+   */
   readonly handshakeMs: number;
-  /** The limit on one connection's unanswered frames, excluding watches. Further frames fail with ERAFT_OVERLOADED. */
+  /**
+   * The limit on one connection's unanswered frames, excluding watches. Further frames fail with ERAFT_OVERLOADED.
+   * Default: 1,024.
+   */
   readonly framesInFlightMax: number;
-  /** The limit on one connection's watches. */
+  /** The limit on one connection's watches. Default: 16,384. */
   readonly watchesMax: number;
-  /** The limit on the bytes of one connection's unanswered frames. */
+  /** The limit on the bytes of one connection's unanswered frames. Default: 64 MiB. */
   readonly bytesInFlightMax: number;
-  /** The same limit for all connections together. It also covers partly received HTTP bodies and queued frames. */
+  /**
+   * The same limit for all connections together. It also covers partly received HTTP bodies and queued frames. Default:
+   * 128 MiB.
+   */
   readonly bytesInFlightTotalMax: number;
   /**
    * The limit on unread response bytes of all connections together. At the limit, only small responses are produced
-   * until clients have read more.
+   * until clients have read more. Default: 64 MiB.
    */
   readonly unreadBytesTotalMax: number;
-  /** The server stops reading a connection's requests while its unread responses exceed this size. */
+  /** The server stops reading a connection's requests while its unread responses exceed this size. Default: 4 MiB. */
   readonly pauseBytes: number;
-  /** The server closes a connection whose unread responses exceed this size. */
+  /** The server closes a connection whose unread responses exceed this size. Default: 64 MiB. */
   readonly bufferedBytesMax: number;
-  /** The server closes a paused connection if more than this many bytes of frames arrive. */
+  /** The server closes a paused connection if more than this many bytes of frames arrive. Default: 8 MiB. */
   readonly pausedBytesMax: number;
-  /** A paused client must read at least `slowReaderBytes` in each period of this length, or it is disconnected. */
+  /**
+   * A paused client must read at least `slowReaderBytes` in each period of this length, or it is disconnected. Default:
+   * 30,000 ms.
+   */
   readonly slowReaderMs: number;
+  /** The number of bytes that a paused client must read in each `slowReaderMs`. Default: 64 KiB. */
   readonly slowReaderBytes: number;
-  /** The limit on concurrent HTTP requests. Further requests get status 429. */
+  /** The limit on concurrent HTTP requests. Further requests get status 429. Default: 256. */
   readonly httpRequestsMax: number;
-  /** A separate limit on concurrent HTTP scans and snapshot downloads. */
+  /** A separate limit on concurrent HTTP scans and snapshot downloads. Default: 32. */
   readonly httpDownloadsMax: number;
+  /** The limit on concurrent HTTP watches. Default: 4,096. */
   readonly httpWatchesMax: number;
-  /** The size limit of a transaction's JSON body. The body of a put is limited by the maximum value size instead. */
+  /**
+   * The size limit of a transaction's JSON body. The body of a put is limited by the maximum value size instead.
+   * Default: 4 MiB.
+   */
   readonly httpBodyBytesMax: number;
   /**
    * WebSocket clients are pinged, and disconnected after being silent for this long. A multiple of 4, from 8 to 960.
+   * Default: 60 seconds.
    */
   readonly idleSeconds: number;
-  /** An HTTP connection is closed if the client reads no part of a response for this long. */
+  /** An HTTP connection is closed if the client reads no part of a response for this long. Default: 30,000 ms. */
   readonly httpIdleMs: number;
-  /** The time allowed from the headers of an HTTP request to the end of its body. */
+  /** The time allowed from the headers of an HTTP request to the end of its body. Default: 60,000 ms. */
   readonly httpRequestMs: number;
+  /** The limit on Redis connections. Default: 10,000. */
   readonly redisConnectionsMax: number;
   /**
    * The memory limit for the requests, unread replies and subscriptions of all Redis clients. When it is exceeded, the
-   * connection that uses the most is closed.
+   * connection that uses the most is closed. Default: 256 MiB.
    */
   readonly redisBytesTotalMax: number;
-  /** The longest time that `close` waits for requests in flight. */
+  /** The longest time that `close` waits for requests in flight. Default: 5,000 ms. */
   readonly drainMs: number;
 }
 

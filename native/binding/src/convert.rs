@@ -1,4 +1,5 @@
-//! Converts and validates the numbers, byte ranges and errors that cross the native boundary.
+//! Converts and validates the numbers, byte ranges and errors that pass between JavaScript and
+//! Rust.
 
 use eraft_core::engine::{EngineError, ErrorCode};
 use napi::Error;

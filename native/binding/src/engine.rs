@@ -16,7 +16,9 @@ use crate::objects::{EngineGroup, EngineIdentity, EngineStats};
 use crate::options::EngineOptions;
 use crate::tasks::{CloseTask, OpenTask, to_notify};
 
-/// One JavaScript thread's handle on a storage engine.
+/// One JavaScript thread's handle on a storage engine, which owns a data directory: the WAL with
+/// the Raft logs of all groups, and the RocksDB store. In *stepped mode*, which the simulator uses,
+/// the engine has no threads and `step` drives all work.
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
@@ -30,6 +32,7 @@ pub struct Engine {
 
 impl Engine {
     /// Wraps a handle, and detaches it if its JavaScript environment ends without `close`.
+    /// `is_owner` is true for the handle from `open`, whose `close` closes the whole engine.
     pub fn wrap(env: &Env, handle: Arc<EngineHandle>, is_owner: bool) -> napi::Result<Engine> {
         let weak = Arc::downgrade(&handle);
         env.add_env_cleanup_hook(weak, |weak| {
@@ -107,7 +110,7 @@ impl Engine {
         engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
-    /// Returns the membership record that is persisted on an in-memory disk.
+    /// Returns the record from `setMembershipRecord` that is persisted on an in-memory disk.
     ///
     /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
@@ -182,8 +185,9 @@ impl Engine {
         self.handle.mark_initialized().map_err(to_js_error)
     }
 
-    /// Returns the id of the current incarnation as 16 hexadecimal digits. All zeros if
-    /// incarnations are not tracked.
+    /// Returns the current incarnation, the id of this start of the data directory, as 16
+    /// hexadecimal digits. Peers use it to detect a *rollback*: an older copy of the directory was
+    /// put back. All zeros if incarnations are not tracked.
     #[napi(catch_unwind)]
     pub fn incarnation(&self) -> Result<String, ErrorCode> {
         let incarnation = self.handle.incarnation().map_err(to_js_error)?;
@@ -231,9 +235,10 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Re-arms `onProgress`, and writes these numbers into `out`: durable, failed, diskFull,
-    /// syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes, queuedBytes,
-    /// applyCount, flushCount, durableHardStateSeq, splitCount.
+    /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq, failure
+    /// code, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
+    /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount. See `StorageProgress`
+    /// in ts/storage/storage.ts.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
         let progress: Progress = self.handle.poll();
@@ -271,7 +276,7 @@ impl Engine {
         self.handle.failure().map(|error| error.message)
     }
 
-    /// Returns statistics for metrics. Allocates.
+    /// Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths.
     #[napi(catch_unwind)]
     pub fn stats(&self) -> Result<EngineStats, ErrorCode> {
         self.handle
@@ -286,7 +291,8 @@ impl Engine {
         self.handle.step().map_err(to_js_error)
     }
 
-    /// Sets the simulated clock in stepped mode. It drives the expiry of read snapshots.
+    /// Sets the simulated clock in stepped mode. It drives the expiry of the RocksDB snapshots that
+    /// scans pin.
     #[napi(catch_unwind)]
     pub fn set_now(&self, ms: f64) -> Result<(), ErrorCode> {
         self.handle.set_now(to_u64("ms", ms)?).map_err(to_js_error)
@@ -331,7 +337,7 @@ impl Engine {
     }
 
     /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
-    /// only detaches that handle. Waits for any running sync and apply batch. Idempotent.
+    /// only detaches that handle. Waits for any running sync and store write. Idempotent.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn close(&self) -> AsyncTask<CloseTask> {
         AsyncTask::new(CloseTask {

@@ -1,4 +1,6 @@
-//! The `Engine` methods for key ranges, transaction locks, splits and replica removal.
+//! The `Engine` methods for key ranges, transaction locks, splits and replica removal. Each Raft
+//! group serves one key range; a split moves its upper keys to a new *child* group. "Allocates"
+//! marks methods that create JavaScript objects, and so should stay off hot paths.
 
 use eraft_core::engine::ErrorCode;
 use eraft_core::store::{KeyRange, SplitChild, TxnLockInfo};
@@ -18,7 +20,7 @@ pub struct EngineSplitChild {
     /// The index of the split entry. The child's log starts after it.
     pub index: f64,
     pub term: f64,
-    /// The log time of the split entry, in milliseconds.
+    /// The replicated clock (log time) at the split entry, in milliseconds.
     pub time: f64,
     /// The last revision assigned before the split.
     pub revision: f64,
@@ -47,7 +49,7 @@ pub struct EngineDescriptor {
     pub start: Uint8Array,
     /// The exclusive upper bound. Empty means unbounded.
     pub end: Uint8Array,
-    /// True if the group holds system keys rather than client data.
+    /// True if the group holds system keys (cluster metadata) rather than client data.
     pub system: bool,
     /// The approximate size of the keys and values on disk.
     pub bytes: f64,
@@ -64,9 +66,11 @@ impl From<(KeyRange, u64)> for EngineDescriptor {
     }
 }
 
-/// A transaction lock in which a group is the participant or the coordinator.
+/// A lock of a cross-shard transaction (two-phase commit), in which this group is a participant or
+/// the coordinator.
 #[napi(object)]
 pub struct EngineTxnLock {
+    /// The lock's 16-byte id.
     pub name: Uint8Array,
     /// The coordinator's group id.
     pub coordinator: u32,
@@ -129,7 +133,8 @@ impl Engine {
     }
 
     /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
-    /// the given one. An empty response with `tag` arrives when the removal is durable.
+    /// the given one. When the removal is durable, an empty response with the caller's request id
+    /// `tag` arrives through `takeResponses`.
     #[napi(catch_unwind)]
     pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<(), ErrorCode> {
         self.handle

@@ -1,4 +1,6 @@
-//! The `Engine` methods for the log.
+//! The `Engine` methods for the Raft logs. A *record* is one encoded log entry, with a header and a
+//! checksum. All groups share one WAL, which numbers its submissions with *WAL sequence numbers*. A
+//! *wire code* is the number of an ERAFT_* error.
 
 use eraft_core::engine::ErrorCode;
 use eraft_core::record::{self, Header};
@@ -13,7 +15,7 @@ use crate::convert::{
 use crate::engine::Engine;
 use crate::objects::EngineDurable;
 
-/// The count of numbers that `inspect` writes per record.
+/// How many numbers `inspect` writes per record.
 const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
@@ -34,9 +36,12 @@ impl Engine {
         })
     }
 
-    /// Completes a record in place. Its payload must already be in `buffer`, ending at `payloadEnd`.
-    /// Writes the header and checksum into the 56 bytes at `start`, and pads the payload with zeros
-    /// to a multiple of 8. Returns the end offset of the record.
+    /// Completes a record in place. Its payload must already be in `buffer`, ending at
+    /// `payloadEnd`. Writes the header and checksum into the 56 bytes at `start`, and pads the
+    /// payload with zeros to a multiple of 8. Returns the end offset of the record.
+    ///
+    /// `time` is the replicated clock in milliseconds. The entry's `count` commands get revisions
+    /// from `firstRevision` on.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
     pub fn seal(
@@ -202,7 +207,7 @@ impl Engine {
     }
 
     /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
-    /// `takeResponses` with `tag`.
+    /// `takeResponses` with `tag`, a request id that the caller chooses.
     #[napi(catch_unwind)]
     pub fn fetch(
         &self,
@@ -226,7 +231,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Returns the part of the group's log that completed syncs have made durable. Allocates.
+    /// Returns the part of the group's log that completed syncs have made durable. Allocates a
+    /// JavaScript object.
     #[napi(catch_unwind)]
     pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
         self.handle
@@ -235,8 +241,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Records durably that log repair has restored everything that the group may have
-    /// acknowledged. Blocks.
+    /// Records durably that the group's damaged log has been repaired: its peers have sent again
+    /// everything that this replica may have acknowledged. Blocks.
     #[napi(catch_unwind)]
     pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
         self.handle.set_repaired(group).map_err(to_js_error)

@@ -11,7 +11,8 @@ use crate::convert::to_js_number;
 /// The identity of a data directory.
 #[napi(object)]
 pub struct EngineIdentity {
-    /// 32 hexadecimal digits. Equal on all nodes that may bootstrap a cluster together.
+    /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. Equal on all
+    /// nodes that may bootstrap a cluster together.
     pub bootstrap_id: String,
     pub node_id: u32,
     /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
@@ -49,7 +50,7 @@ pub struct EngineGroup {
     pub term_runs: Float64Array,
     /// The size in bytes of each record from compactedIndex + 1 to lastIndex.
     pub sizes: Uint32Array,
-    /// The log time of the last entry, in milliseconds.
+    /// The replicated clock (log time) at the last entry, in milliseconds.
     pub last_time: f64,
     /// The lowest revision that the next entry may use.
     pub next_revision: f64,
@@ -84,8 +85,8 @@ pub struct EngineDamage {
     /// recovered hard state includes both.
     pub maybe_term: f64,
     pub maybe_vote: f64,
-    /// False if later entries or votes may have been lost without a trace, so that these numbers
-    /// are only lower bounds.
+    /// True if `maybeIndex` and `maybeTerm` are exact. False if later entries or votes may have
+    /// been lost without a trace, so that they are only lower bounds.
     pub known: bool,
     /// True if the store was ahead of the salvaged log at this start. The log is now empty and
     /// starts after the store's index.
@@ -183,6 +184,7 @@ pub struct EngineStats {
     pub log_bytes: f64,
     pub log_segments: f64,
     pub log_queued_bytes: f64,
+    /// The bytes of recent log entries that are kept in memory.
     pub log_tail_bytes: f64,
     pub sync_count: f64,
     pub sync_micros: f64,
@@ -201,9 +203,9 @@ pub struct EngineStats {
     /// The number of flushes that failed because the disk was full.
     pub store_flush_disk_full_count: f64,
     pub store_stalled: bool,
-    /// The number of read snapshots that scans have pinned.
+    /// The number of RocksDB snapshots that scans have pinned.
     pub store_read_snapshots: f64,
-    /// The number of sessions. Absent while an apply batch is being processed.
+    /// The number of client sessions. Absent while the store is busy applying entries.
     pub store_sessions: Option<f64>,
 }
 

@@ -7,8 +7,8 @@ use napi_derive::napi;
 
 use crate::convert::{JsResult, to_js_error, to_u64};
 
-/// The options of `Engine.open`. Sizes are in bytes. All fields are required; the defaults are in
-/// ts/storage/options.ts.
+/// The options of `Engine.open`. Sizes are in bytes. All fields are required. Their defaults are in
+/// ts/storage/options.ts, which also documents the tuning options.
 #[napi(object)]
 pub struct EngineOptions {
     /// The data directory, created if missing.
@@ -16,8 +16,8 @@ pub struct EngineOptions {
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
     pub node_id: u32,
-    /// The directory id to use when formatting, as 16 hexadecimal digits. An empty string derives
-    /// it from `entropy`.
+    /// The data directory's unique id to use when formatting, as 16 hexadecimal digits. An empty
+    /// string derives it from `entropy`.
     pub uid: String,
     /// A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
     /// string accepts the stored value, or derives one from `entropy` when formatting.
@@ -31,8 +31,8 @@ pub struct EngineOptions {
     pub memory_disk: String,
     /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
-    /// Whether to record each start for rollback detection. Needed if the node has peers or may get
-    /// some.
+    /// Whether to record each start, so that peers can detect that the directory was replaced by an
+    /// older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, keeping the readable part. See
     /// `EngineGroup.damaged`.

@@ -1,4 +1,5 @@
-//! The `Engine` methods for snapshots, backups, restore and unsafe recovery.
+//! The `Engine` methods for snapshots, backups, restore and unsafe recovery. A method that takes a
+//! `tag` is asynchronous: its response arrives through `takeResponses` with that tag.
 
 use std::path::PathBuf;
 
@@ -20,12 +21,11 @@ pub struct EngineSnapshot {
     pub id: String,
     pub index: f64,
     pub term: f64,
-    /// The number of chunks to transfer. At this boundary the header and the trailer count as
-    /// chunks too.
+    /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
     pub chunks: u32,
     /// The size of the whole file.
     pub bytes: f64,
-    /// The log time of the last entry included, in milliseconds.
+    /// The replicated clock (log time) at the last entry included, in milliseconds.
     pub time: f64,
     /// The lowest revision that the next entry may use.
     pub next_revision: f64,
@@ -74,8 +74,9 @@ impl Engine {
         self.handle.create_snapshot(group, tag).map_err(to_js_error)
     }
 
-    /// Opens a backup stream over the given cross-shard snapshot, or over the applied state if that
-    /// id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a u32.
+    /// Opens a backup stream over the given cross-shard snapshot (a point-in-time view of several
+    /// shards), or over the applied state if that id is 0. Nothing is written to disk. The response
+    /// with `tag` is the stream's id as a u32.
     #[napi(catch_unwind)]
     pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<(), ErrorCode> {
         self.handle
@@ -96,7 +97,7 @@ impl Engine {
     }
 
     /// Returns the snapshot that the group created or received most recently, or null if there is
-    /// none. Allocates.
+    /// none. Allocates a JavaScript object.
     #[napi(catch_unwind)]
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
         let latest = self.handle.latest_snapshot(group).map_err(to_js_error)?;

@@ -1,4 +1,9 @@
 //! The `Engine` methods for the state machine.
+//!
+//! Entries are first *executed* in memory, which produces their results, and later *applied*:
+//! written to RocksDB, where reads see them. Work is *inline* if it runs on the calling thread. An
+//! asynchronous request takes a `tag`, which its response repeats. A *read snapshot* is a pinned
+//! RocksDB snapshot.
 
 use eraft_core::engine::{ErrorCode, Hex, ReadOutcome};
 use napi::Result;
@@ -145,15 +150,16 @@ impl Engine {
         self.handle.expired(group, tag).map_err(to_js_error)
     }
 
-    /// Returns the log time before which no key of the group expires, or Infinity if no key has a
-    /// TTL.
+    /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
+    /// The time is in log time, the replicated clock that log entries carry.
     #[napi(catch_unwind)]
     pub fn next_expiry(&self, group: u32) -> Result<f64, ErrorCode> {
         let expiry = self.handle.next_expiry(group).map_err(to_js_error)?;
         Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
     }
 
-    /// Adds the group's applied state to a cross-shard snapshot.
+    /// Adds the group's applied state to a cross-shard snapshot, a point-in-time view of several
+    /// shards.
     #[napi(catch_unwind)]
     pub fn pin_cross_shard_snapshot(&self, snapshot_id: f64, group: u32) -> Result<(), ErrorCode> {
         self.handle

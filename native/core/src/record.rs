@@ -27,7 +27,8 @@ pub const KIND_NOOP: u8 = 1;
 pub const KIND_COMMANDS: u8 = 2;
 /// A new configuration: the payload is a `ConfState`.
 pub const KIND_CONF: u8 = 3;
-/// A split, in which the group gives up some or all of its keys. See `command::Split`.
+/// A shard split, in which the Raft group hands some or all of its keys to a new group. See
+/// `command::Split`.
 pub const KIND_SPLIT: u8 = 4;
 /// The maximum size of an encoded `ConfState`.
 pub const CONF_BYTES_MAX: usize = 64 * 1024;
@@ -35,16 +36,21 @@ pub const CONF_BYTES_MAX: usize = 64 * 1024;
 const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN));
 const _: () = assert!(RECORD_BYTES_MAX < u32::MAX as usize);
 
-/// An entry's metadata. `kind` is never 0, `time` is log time in milliseconds, and `count` is the
-/// number of commands.
+/// An entry's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
+    /// One of the `KIND_` constants; never 0.
     pub kind: u8,
+    /// The id of the Raft group.
     pub group: u32,
     pub index: u64,
     pub term: u64,
+    /// Log time in milliseconds: a clock that the leader advances through the log, and that decides
+    /// key expiry.
     pub time: u64,
+    /// The key-value revision of the entry's first command. Each command takes one revision.
     pub first_revision: u64,
+    /// The number of commands.
     pub count: u32,
 }
 

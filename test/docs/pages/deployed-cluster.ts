@@ -40,6 +40,7 @@ export async function addDeployMachine(
   return machine;
 }
 
+/** Starts the node without any Linux capabilities, as a container or a systemd unit would. */
 export function startNode({ machine, command }: DeployedNode): Promise<BackgroundProcess> {
   return machine.start(`cd / && exec setpriv --no-new-privs --bounding-set=-all ${command}`);
 }
@@ -51,6 +52,8 @@ export async function waitUntilHealthy({ machine, probes }: DeployedNode): Promi
 /**
  * Starts the cluster, checks that it requires TLS and a token, and restarts its first node. Leaves the key `greeting`
  * in the store.
+ *
+ * @param operator - The machine from which the client commands are run.
  */
 export async function testDeployedCluster(
   operator: Machine,

@@ -1,4 +1,5 @@
-// Doc tests of the pages about the deploy/ directory.
+// Doc tests of the pages about the deploy/ directory. A doc test runs the code snippets of one page on emulated
+// machines; see doc-test.ts.
 
 import type { DocTests } from './doc-test.js';
 import { testDocker } from './docker.js';

@@ -1,4 +1,7 @@
-// Doc tests of the pages for application developers.
+// Doc tests of the pages for application developers. Each one runs the code snippets of its page on emulated machines.
+//
+// `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
+// its page. The regular expression after a command is the output that the command must print.
 import assert from 'node:assert/strict';
 import {
   CONNECT_PRELUDE,

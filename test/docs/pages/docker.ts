@@ -16,6 +16,7 @@ import { stopAll, type TakeSnippet } from './doc-test.js';
 const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
 const instructionArgs = (instruction: string): string[] =>
   DOCKERFILE.match(new RegExp(`(?<=^${instruction} ).*`, 'gm')) ?? [];
+/** Parses the arguments of a Dockerfile instruction in exec form, which is a JSON array. */
 const execFormArgs = (instruction: string): string[] => JSON.parse(instructionArgs(instruction).join());
 
 export const IMAGE = { variables: instructionArgs('ENV'), entrypoint: execFormArgs('ENTRYPOINT') };

@@ -36,6 +36,7 @@ async function setUpPod(machine: Machine, pod: string, address: string): Promise
   await machine.run(`export ${shellQuote(IMAGE.variables)}`);
   for (const { name, value, valueFrom } of CONTAINER.env)
     await machine.run(`export ${name}=${value ?? fields[valueFrom.fieldRef.fieldPath]}`);
+  // Kubernetes expands `$(NAME)` in arguments. Turn each one into a shell variable outside the single quotes.
   const command = shellQuote([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
   // The kubelet connects to the pod's IP address and does not verify the certificate.
   const probes = [CONTAINER.livenessProbe, CONTAINER.readinessProbe].map(

@@ -1,4 +1,7 @@
-// Doc tests of the pages about operating a cluster.
+// Doc tests of the pages about operating a cluster. Each one runs the code snippets of its page on emulated machines.
+//
+// `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
+// its page. The regular expression after a command is the output that the command must print.
 import type { Machine, Sandbox } from '../sandbox.js';
 import {
   type DocTests,

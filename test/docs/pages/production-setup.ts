@@ -1,4 +1,8 @@
-// Doc tests of the pages about setting up a production cluster.
+// Doc tests of the pages about setting up a production cluster. Each one runs the code snippets of its page on emulated
+// machines.
+//
+// `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
+// its page. The regular expression after a command is the output that the command must print.
 import assert from 'node:assert/strict';
 import { type DocTests, forMachine, READY_CHECK, startOnEach, votersPattern } from './doc-test.js';
 

@@ -54,6 +54,7 @@ async function startNode(sandbox: Sandbox, id: number): Promise<BackgroundProces
   );
 }
 
+/** Checks that every query of the Grafana dashboard, and every series in an alert rule, returns data. */
 async function checkQueries(machine: Machine): Promise<void> {
   const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
   for (const { title, targets = [] } of panels) {

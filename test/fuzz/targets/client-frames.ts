@@ -1,4 +1,5 @@
-// Fuzz targets for the requests that a client sends to a node.
+// Fuzz targets for the requests that a client sends to a node. Each entry pairs a decoder with valid samples, which the
+// fuzzer mutates; see `Decoder`. The numbers in the samples are arbitrary.
 import assert from 'node:assert/strict';
 import { framePermissions } from '../../../ts/kv/auth/frame-permissions.js';
 import {
@@ -59,7 +60,7 @@ function readFrame(keys: readonly Uint8Array[]): Buffer {
 }
 
 export const CLIENT_FRAMES: Target = {
-  'frame-needs': decoder({
+  'frame-permissions': decoder({
     samples: [
       ...WRITES,
       LIST,
@@ -98,13 +99,13 @@ export const CLIENT_FRAMES: Target = {
     samples: WRITES.map(frameBody),
     decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)]],
   },
-  wishes: { samples: [encodeLockRequests(['a', 'key'], () => true)], decode: decodeLockRequests },
-  'parcel-head': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
-  'read-head': { samples: [frameBody(readFrame([A]))], decode: decodeReadSummary },
+  'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => true)], decode: decodeLockRequests },
+  'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
+  'read-summary': { samples: [frameBody(readFrame([A]))], decode: decodeReadSummary },
   'read-keys': clientFrame(decodeReadKeys, readFrame, [A, M, Buffer.from(ID)]),
   'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
   'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
-  'close-view': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
+  'close-read-snapshot': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
   'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, {
     backupId: 1,
     node: 2,
@@ -113,6 +114,7 @@ export const CLIENT_FRAMES: Target = {
   }),
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), allowsUnsafeNumbers: true },
+  // The request for a cross-shard snapshot (a consistent cut across shards).
   'cut-request': {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,
@@ -122,7 +124,7 @@ export const CLIENT_FRAMES: Target = {
     ),
     encode: jsonOf,
   },
-  cut: {
+  'cross-shard-snapshot': {
     ...jsonInTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }),
     encode: jsonOf,
   },

@@ -13,9 +13,13 @@ import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
 import { A, EMPTY, ID, jsonOf, M, textOf, UID, Z } from './helpers.js';
 
+/** One shard's part of a watch cursor, the token with which a client resumes a watch. */
 const SHARD_CURSOR = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: EMPTY };
 
-/** The two errors that `decodeCursor` throws on purpose. Any other TypeError or RangeError is a defect. */
+/**
+ * The two errors that `decodeCursor` throws on purpose: for a malformed cursor, and for one of a different key range.
+ * Any other TypeError or RangeError is a defect.
+ */
 const EXPECTED_CURSOR_ERRORS = ['', encodeCursor([{ ...SHARD_CURSOR, end: M }])].map((cursor) => {
   try {
     decodeCursor(cursor, SHARD_CURSOR);
@@ -45,7 +49,7 @@ export const HTTP: Target = {
     },
     check: ([key], text) => assert.equal(key ?? null, new URLSearchParams(textOf(text)).get('key')),
   }),
-  'http-needs': {
+  'http-permissions': {
     samples: [
       'PUT /v1/kv/a%2Fb',
       'GET /v1/scan?gt=a&lte=%ff',
@@ -88,7 +92,9 @@ export const HTTP: Target = {
     decode(text) {
       const [host = '', origin = ''] = textOf(text).split(' ');
       const headers: Record<string, string> = { host, origin };
-      return checkOrigin({ header: (name) => headers[name] ?? '' }, true, () => 'node:1') ? undefined : headers;
+      return checkOrigin({ header: (name) => headers[name] ?? '' }, /* isLoopbackOnly */ true, () => 'node:1')
+        ? undefined
+        : headers;
     },
     check: ({ host, origin }) => assert.ok(origin === '' || origin === `http://${host}`),
   }),

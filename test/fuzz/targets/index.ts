@@ -9,6 +9,7 @@ import { RESP } from './resp.js';
 import { ANSWERS } from './responses.js';
 import { SETTINGS } from './settings.js';
 
+/** The TypeScript fuzz targets, by the name that `npm run test:fuzz` accepts. Each is a set of decoders. */
 export const TARGETS: Readonly<Record<string, Target>> = {
   'client-frames': CLIENT_FRAMES,
   answers: ANSWERS,

@@ -1,4 +1,6 @@
-// Fuzz targets for peer frames, IPC messages of a shared directory, and the payloads of log entries.
+// Fuzz targets for frames between nodes, IPC messages between processes that share a data directory, and the payloads
+// of log entries. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder`.
+// ts/proto/peer-frames.ts describes the layout of a peer frame: a prefix, a head (the message) and a tail (bulk data).
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
@@ -181,7 +183,7 @@ export const PEERS: Target = {
   ),
   forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
   'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
-  'snapshot-want': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
+  'snapshot-ack': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
     group: 1,
     transferId: 2,
     nextChunk: 3,
@@ -196,7 +198,7 @@ export const PEERS: Target = {
     samples: [encodeSnapshotOffer(OFFER)],
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
   },
-  'group-words': {
+  'control-messages': {
     samples: CONTROL_MESSAGES.map((message) => jsonOf([message])),
     decode: decodeControlMessages,
     allowsUnsafeNumbers: true,
@@ -208,11 +210,12 @@ export const PEERS: Target = {
     parent: 2,
   }),
   'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
-  pipe: {
+  'ipc-stream': {
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
     ...streamDecoder(readIpcMessages),
     allowsUnsafeNumbers: true,
   },
+  // The last two decoders belong to `ReplicatedStateMachine`: its log entries and its snapshot stream.
   'engine-batch': {
     ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, EMPTY, Buffer.from(UID)] }),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),

@@ -1,4 +1,5 @@
-// Fuzz targets for the responses that a node sends to a client or to a joining node.
+// Fuzz targets for the responses that a node sends to a client or to a joining node. Each entry pairs a decoder with
+// valid samples, which the fuzzer mutates; see `Decoder`.
 import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { EraftError } from '../../../ts/base/errors.js';
@@ -42,6 +43,7 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
 
 const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
 
+/** Builds a page of a watch with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function changePage(): Uint8Array {
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
   const builder = new Builder(128);
@@ -144,7 +146,7 @@ export const ANSWERS: Target = {
         return [c.kind, c.cause, c.revision, c.position];
       }),
   },
-  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
+  'change-log-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
   'shard-map': {
     ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
       version: 3,

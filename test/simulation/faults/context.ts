@@ -7,14 +7,14 @@ import type { FaultBudget } from '../fault-budget.js';
 import type { SimulatedNode } from '../node.js';
 import type { RunOptions } from '../options.js';
 
-/** Something that happened in a run, for tests that check what a run covers. */
+/** An event that the simulator reports to a test, so that the test can check which situations a run reached. */
 export interface RunEvent {
-  /** A stable name: one of the simulator's, or the `event` field of a log line. */
+  /** A stable name. It is defined by the simulator, or copied from the `event` field of a node's log line. */
   readonly event: string;
   readonly [field: string]: unknown;
 }
 
-/** The view of a running simulation that faults and simulated operators use. */
+/** The view of a running simulation that is given to faults and to the simulated administrators in ../members/. */
 export interface SimulationContext {
   readonly options: RunOptions;
   readonly prng: Prng;
@@ -53,7 +53,7 @@ export function pickRunning(sim: SimulationContext): SimulatedNode | null {
   return running.length === 0 ? null : sim.prng.pick(running);
 }
 
-/** Picks the leader with probability 0.5, and otherwise a random running node. */
+/** Picks the meta group's leader with probability 0.5, and otherwise a random running node. */
 export function pickPreferringLeader(sim: SimulationContext): SimulatedNode | null {
   const leader = sim.cluster.leader();
   if (leader !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leader);

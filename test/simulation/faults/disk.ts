@@ -1,10 +1,12 @@
-// Faults of a node's disk.
+// Faults of a node's disk. Each one returns a description for the trace, or null if it found no target. Faults that
+// destroy data first consult the fault budget (../fault-budget.ts), which keeps the cluster recoverable.
 import type { DiskFault } from '../../../ts/storage/index.js';
 import type { SimulatedNode } from '../node.js';
 import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
 /**
- * A fault hits one of this many upcoming disk operations. A WAL frame takes two operations, and a new segment dozens.
+ * A fault hits one of this many upcoming disk operations. A WAL write takes two operations, and creating a WAL segment
+ * takes dozens.
  */
 const FAULT_WINDOW_OPERATIONS = 60;
 /** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
@@ -57,7 +59,10 @@ function failUpcomingOperation(sim: SimulationContext, fault: DiskFault): string
 export const failedWrite: Fault = (sim) => failUpcomingOperation(sim, 'error');
 export const shortWrite: Fault = (sim) => failUpcomingOperation(sim, 'short');
 
-/** Stops all files from growing for a while, or fails a single operation for lack of space. */
+/**
+ * Stops all files from growing for a while, or fails a single operation for lack of space. A capacity of 1 byte makes
+ * the disk full, and -1 removes the limit.
+ */
 export const fullDisk: Fault = (sim) => {
   const victim = pickPreferringLeader(sim);
   if (victim === null) return null;
@@ -71,6 +76,7 @@ export const fullDisk: Fault = (sim) => {
 
 export const powerLoss: Fault = (sim) => failUpcomingOperation(sim, 'power-loss');
 
+/** Picks an eligible node. Returns null 70% of the time, to keep destructive faults rare. */
 function pickDiskToLose(
   sim: SimulationContext,
   isEligible = (node: SimulatedNode) => sim.faultBudget.canLoseDisk(node),
@@ -111,7 +117,8 @@ export const wipeDisk: Fault = (sim) => {
 
 /**
  * Works in two steps. First it stops a node and copies its data directory. A later injection restores the copy, once
- * all peers have recorded a newer incarnation of the node.
+ * all peers have recorded a newer incarnation (the random id of one start) of the node, by which they can detect the
+ * rollback.
  */
 export const rollBackDirectory: Fault = (sim) => {
   const { faultBudget, prng } = sim;

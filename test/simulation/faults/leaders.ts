@@ -14,7 +14,7 @@ function allLinksOf(sim: SimulationContext, id: number): Link[] {
   return peersOf(sim, id).flatMap((other) => [[id, other] as const, [other, id] as const]);
 }
 
-/** Picks a random group: the meta group or a shard. */
+/** Picks a random Raft group: a shard, or the meta group, which stores the cluster's metadata. */
 function pickGroup({ nodes, prng }: SimulationContext): number {
   const groups = new Set(nodes.flatMap(({ multiRaft }) => multiRaft?.replicas.map(({ groupId }) => groupId) ?? []));
   return groups.size > 1 ? prng.pick([...groups]) : META_GROUP;
@@ -58,6 +58,7 @@ export const isolateSuccessiveLeaders: Fault = (sim) => {
 
 interface IsolationSeries {
   readonly group: number;
+  /** The number of leaders that remain to be isolated. */
   readonly rounds: number;
   /** The virtual time at which to stop waiting for the next leader, in ms. */
   readonly waitUntil: number;
@@ -140,7 +141,10 @@ export const strandLeader: Fault = (sim) => {
   return `leader ${leader.id} receives messages ${delayMs.toFixed(0)} ms late, and its own are dropped`;
 };
 
-/** Starts a leadership transfer, and sometimes crashes the leader or isolates one of the two nodes during it. */
+/**
+ * Starts a leadership transfer in the meta group. Sometimes crashes the leader or isolates one of the two nodes during
+ * it.
+ */
 export const transferLeadership: Fault = (sim) => {
   const leader = newestLeader(sim, META_GROUP);
   if (leader?.raft?.transferLeadership() !== true) return null;

@@ -1,8 +1,11 @@
-/** The faults from which a run draws. Packet loss, duplication, reordering and clock drift are separate run options. */
+/**
+ * The faults from which a run draws. Packet loss, duplication, reordering and clock drift are separate run options. In
+ * log repair, a node that lost log entries receives them again from its peers.
+ */
 export const FAULTS = [
   'crash', // one, several or all nodes lose power or are stopped
   'crash-when-busy', // a node loses power while it campaigns or installs a snapshot
-  'restart-forwarder', // a forwarding follower restarts and forwards again before the leader has responded
+  'restart-forwarder', // a follower forwards requests to the leader, and restarts before the responses arrive
   'lag-past-compaction', // a node is down while the others compact their logs
   'one-way-partition', // one direction of a link between two nodes is partitioned
   'isolate', // one node, often the leader, is partitioned from all others
@@ -22,7 +25,7 @@ export const FAULTS = [
   'failed-write', // a disk operation fails, which stops the node until it is restarted
   'short-write',
   'full-disk',
-  'store-write', // store writes fail a few times, or until the node stops
+  'store-write', // writes to RocksDB fail a few times, or until the node stops
   'store-flush',
   'bit-rot', // bits flip in a node's acknowledged log data, which then needs log repair
   'rollback-data-dir', // a data directory is copied and later rolled back to the copy, which then needs log repair

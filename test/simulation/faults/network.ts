@@ -1,4 +1,5 @@
-// Faults of the network between nodes, and between clients and nodes.
+// Faults of the network between nodes, and between clients and nodes. Each one returns a description for the trace, or
+// null if it found no target. `cluster.hub` is the in-memory network between the nodes.
 import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type SimulationContext } from './context.js';
 
 /** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
@@ -84,6 +85,7 @@ export const partitionInTwo: Fault = (sim) => {
   return `nodes ${side} are partitioned from nodes ${ids}${oneWay ? ', one way' : ''}`;
 };
 
+/** Delays all messages in one direction of a link for a while. */
 export const clog: Fault = (sim) => {
   const from = sim.prng.pick(sim.cluster.ids);
   const peers = peersOf(sim, from);

@@ -1,4 +1,5 @@
-// Faults of a node's process: crashes, pauses and clock jumps.
+// Faults of a node's process: crashes, pauses and clock jumps. A process ends in one of two modes: 'power' is a power
+// failure, which loses unsynced writes, and 'process' is a graceful stop.
 import { EraftError } from '../../../ts/base/errors.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { SimulatedNode } from '../node.js';
@@ -56,7 +57,10 @@ function compact(node: SimulatedNode): void {
 
 const BUSY_WAIT_MS = 2_000;
 
-/** Waits for a node to start an activity that takes several disk operations, and cuts its power during it. */
+/**
+ * Waits for a node to campaign or install a snapshot, which takes several disk operations, and cuts its power in the
+ * middle.
+ */
 export const crashWhenBusy: Fault = (sim) => {
   const { diskMs } = sim.options;
   const deadline = sim.now() + BUSY_WAIT_MS;

@@ -3,9 +3,11 @@ import { drawFaultDuration, type Fault } from './context.js';
 const RESTARTS_MAX = 5;
 
 /**
- * Partitions all clients from the leader, so that the followers forward, and restarts one follower repeatedly after it
- * has forwarded only a few requests. The other followers' acknowledgements are delayed, so the leader responds late. A
- * response to one process then often arrives while the next process waits for its own responses.
+ * Tests that a restarted node does not mistake a response to its previous process for one of its own.
+ *
+ * Partitions all clients from the leader, so that the followers must forward requests to it. One follower is restarted
+ * repeatedly, each time after only a few requests. Its disk is slow and the other followers' acknowledgements are
+ * delayed, so the leader responds late, often after the restart.
  */
 export const restartForwarder: Fault = (sim) => {
   const { prng, options, networkFaults } = sim;

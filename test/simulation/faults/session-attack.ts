@@ -5,8 +5,9 @@ import type { Fault } from './context.js';
 const IGNORE_REPLIES = { alive: true, reply: () => undefined };
 
 /**
- * Sends a write with the next sequence number of the most recently used session, but without that session's secret. A
- * session id is a revision, so it is easy to guess.
+ * Attacks the most recently used client session, which numbers a client's writes so that retries are applied only once.
+ * Sends a write with the session's id and next sequence number, but with a wrong secret. The id is easy to guess,
+ * because it is the revision at which the session was registered.
  */
 export const guessSession: Fault = (sim) => {
   const leader = sim.cluster.leader();

@@ -1,8 +1,9 @@
+// Faults of the store, the RocksDB database that holds a node's applied state.
 import { drawFaultDuration, type Fault, pickPreferringLeader, type SimulationContext } from './context.js';
 
 /**
- * The engine retries a failed store write several times. The small counts are hidden by that; the large one stops the
- * node.
+ * How many consecutive writes fail. The engine retries a failed write several times, so it survives the small counts.
+ * The large one stops the node.
  */
 const FAILED_WRITE_COUNTS = [1, 3, 1_000] as const;
 

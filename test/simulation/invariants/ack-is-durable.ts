@@ -3,10 +3,12 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader.
+ * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader. `image` is
+ * the simulator's model of a replica's disk, with entry `index` at `index - 1`. The Raft core's `termAt` returns 0 for
+ * a compacted entry, so the image serves as a fallback.
  *
- * Source: Ongaro & Ousterhout 2014, figure 2; openraft `ee460f37`, etcd-io/raft async_storage_writes_append_aba_race;
- *         safety rule 2 (acknowledge only durable, matching entries) in docs/design-safety.md.
+ * Source: Ongaro & Ousterhout 2014, figure 2; safety rule 2 in docs/design-safety.md. For such bugs see openraft commit
+ *         `ee460f37` and the etcd-io/raft test async_storage_writes_append_aba_race.
  */
 export class AckIsDurable implements Invariant {
   readonly #context: GroupContext;

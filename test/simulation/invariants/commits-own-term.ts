@@ -8,6 +8,10 @@ import type { TrackedReplica } from '../tracked-replica.js';
  */
 export class CommitsOwnTerm implements Invariant {
   readonly #context: GroupContext;
+  /**
+   * For each Raft core, its commit index at the last check and the term that it led then, or 0 if it was not the
+   * leader.
+   */
   readonly #commits = new WeakMap<object, { term: number; commit: number }>();
 
   constructor(context: GroupContext) {

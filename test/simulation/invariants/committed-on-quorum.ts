@@ -9,6 +9,9 @@ const RECENT_CONFS_MAX = 8;
 /**
  * When an entry is first committed, it is durable on a quorum. No replica ever commits a different entry at its index.
  *
+ * Durability is judged by each replica's `image`, the simulator's model of its disk. This invariant also builds the
+ * group's committed log, which other invariants read.
+ *
  * Source: Ongaro & Ousterhout 2014, §5.3 and §5.4; Ongaro 2014, §10.2.1 for durability; openraft `committed_on_quorum`,
  *         `committed_immutable`.
  */
@@ -30,7 +33,7 @@ export class CommittedOnQuorum implements Invariant {
     while (checked < raft.commit) {
       const entry = replica.image.log[checked];
       const term = raft.termAt(checked + 1); // 0 if compacted, and hence already written
-      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // it is submitted later in this turn
+      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // not submitted to the WAL yet
       this.#check(replica, entry);
       checked++;
     }

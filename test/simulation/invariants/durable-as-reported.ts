@@ -2,10 +2,11 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Everything that the storage engine reports as durable has been synced, so it would survive a crash now.
+ * Everything that the storage engine reports as durable has been synced, so it would survive a crash now. Compares the
+ * synced log with `image`, the simulator's record of what was reported.
  *
- * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft 437bcb8 and
- *         etcd#14370.
+ * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft commit
+ *         437bcb8 and etcd#14370.
  */
 export class DurableAsReported implements Invariant {
   readonly #context: GroupContext;

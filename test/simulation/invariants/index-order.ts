@@ -3,8 +3,8 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Compacted index <= applied index <= commit index <= last index, and the log is never compacted past the store's
- * flushed index.
+ * Compacted index <= applied index <= commit index <= last index. The applier's `target`, the highest index that it may
+ * apply, is committed too. The log is never compacted past the index up to which RocksDB has flushed the applied state.
  *
  * Source: openraft `state_ordering`; safety rule 5 (no compaction past the flushed index) in docs/design-safety.md.
  */
@@ -35,7 +35,10 @@ export class IndexOrder implements Invariant {
     );
   }
 
-  /** Returns whether the log starts at the group's split, and the parent's log still has the split entry to replay. */
+  /**
+   * Returns whether the group's log starts at the shard split that created it, and the parent group's log still has the
+   * split entry. Recovery can then rebuild the unflushed state by replaying that entry.
+   */
   #canReplaySplit(compacted: number, log: LogStore): boolean {
     const { origin } = this.#context;
     return origin !== null && compacted === origin.index && log.compactedIndex(origin.parent) < origin.index;

@@ -18,7 +18,8 @@ export class LeaderCompleteness implements Invariant {
     if (raft?.role !== 'leader' || this.#checkedTerms.has(raft.term)) return;
     this.#checkedTerms.add(raft.term);
     for (const [i, { term }] of this.#context.committed.entries()) {
-      const localTerm = raft.termAt(i + 1) || image.log[i]?.term; // termAt() is 0 for a compacted entry
+      // termAt() is 0 for a compacted entry. `image`, the simulator's model of the disk, keeps those entries.
+      const localTerm = raft.termAt(i + 1) || image.log[i]?.term;
       if (term >= raft.term || localTerm === term) continue;
       const message = `replica ${id} is leader in term ${raft.term} without committed entry ${i + 1} of term ${term}`;
       this.#context.fail('LeaderCompleteness', message);

@@ -2,6 +2,7 @@ import type { WalSubmission } from '../disk-image.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
+/** Higher than any index in a run, so that `term * INDEX_LIMIT + index` identifies an entry. */
 const INDEX_LIMIT = 2 ** 30;
 
 /**
@@ -20,7 +21,8 @@ export class LogMatching implements Invariant {
 
   onSubmit({ id, image }: TrackedReplica, { headers }: WalSubmission): void {
     for (const { index, term, crc } of headers) {
-      const previousTerm = image.log[index - 2]?.term ?? 0; // the image already includes this submission
+      // `image` models the replica's disk, with entry `index` at `index - 1`. It already includes this submission.
+      const previousTerm = image.log[index - 2]?.term ?? 0;
       if (previousTerm > term)
         this.#context.fail(
           'LogMatching',

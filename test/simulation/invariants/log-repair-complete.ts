@@ -3,11 +3,12 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Log repair ends only when the replica again has every entry that it had acknowledged and that was committed when it
- * restarted with a corrupt or rolled-back log.
+ * A replica that restarts with a corrupt or rolled-back log receives the lost entries again from its peers (log
+ * repair). The repair must not end before the replica has every entry that it had acknowledged and that was committed
+ * at the restart. `lostImage` models its disk before the loss, and `image` its disk now.
  *
- * Source: the safety argument in ts/multiraft/membership/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
- *         Recovery".
+ * Source: the safety argument in ts/multiraft/membership/repair.ts; for such bugs see Alagappan et al. 2018,
+ *         "Protocol-Aware Recovery".
  */
 export class LogRepairComplete implements Invariant {
   readonly #context: GroupContext;

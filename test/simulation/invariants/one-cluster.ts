@@ -2,10 +2,11 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes.
+ * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes. An empty id means
+ * that the node does not know it yet.
  *
- * Source: a past bug in which a recreated cluster had its predecessor's id, so clients assumed that it had their
- *         writes.
+ * Source: a past bug in which a recreated cluster had its predecessor's id, so clients assumed that their earlier
+ *         writes still existed.
  */
 export class OneCluster implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;

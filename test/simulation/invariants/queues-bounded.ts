@@ -7,7 +7,7 @@ const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte
  * All queues stay within their limits: pending requests, data in flight to followers or the disk, results and
  * responses.
  *
- * Source: docs/limits.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
+ * Source: docs/design-replication.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
  */
 export class QueuesBounded implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
@@ -22,7 +22,8 @@ export class QueuesBounded implements Invariant {
     const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.progress;
     const measured = [
       ['proposals in flight', proposalsInFlight, limits.proposalFramesMax],
-      // Twice the limit, because as many reads again may wait for a revision or for send capacity.
+      // The limit applies twice: to reads that wait for a read index, and to reads that wait for a revision or for a
+      // slow client.
       ['reads waiting', readsWaiting, 2 * limits.readFramesMax],
       ['frames waiting for a leader', framesWaitingForLeader, limits.waitingFramesMax],
       ['forwards', forwardsPending, limits.forwardFramesMax],

@@ -19,7 +19,8 @@ export class ReadIndexCurrent implements Invariant {
   afterEvent({ id, raft }: TrackedReplica): void {
     if (raft === null || this.#instrumented.has(raft)) return;
     this.#instrumented.add(raft);
-    const commitAtRequest = new Map<number, number>(); // keyed by read context
+    // keyed by `context`, the number that identifies a ReadIndex request
+    const commitAtRequest = new Map<number, number>();
     const [originalReadIndex, originalReady] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
     raft.readIndex = (context) => {
       commitAtRequest.set(context, this.#context.committed.length);

@@ -5,7 +5,7 @@ import { batchId, type WalSubmission } from '../disk-image.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
-/** The observed state of one batch of a session. */
+/** The observed state of one batch: the commands that a client sends together, numbered within its session. */
 interface BatchState {
   sendCount: number;
   /** The code with which the batch's only attempt was rejected as not applied. Empty if there was no such rejection. */
@@ -14,10 +14,10 @@ interface BatchState {
 }
 
 /**
- * A write that was rejected as not applied is never in any log, because its client relies on that outcome.
+ * A write that was rejected as "not applied" is never in any log, because its client relies on that outcome.
  *
- * With shards the rule is weaker: the write must not be applied. It may have entered a log while a key belonged to
- * another shard, and have been rejected on its next attempt.
+ * Once there are several shards, the rule is weaker: the write may be in a log, but must not be applied. It can reach
+ * the log of a shard that no longer has its key, have no effect there, and be rejected afterwards.
  *
  * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one of them.
  *
@@ -59,7 +59,8 @@ export class RejectedNotApplied implements Invariant {
     if (kind !== FRAME.error) return;
     const { code, outcome } = decodeError(frameBody(frame));
     const batch = this.#getOrCreate(id);
-    // A sequence gap is detected during apply, so such a batch is in the log although it has no effect.
+    // A gap in a session's sequence numbers is detected during apply, so such a batch is in the log although it has no
+    // effect.
     if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.sendCount > 1) return;
     batch.rejectionCode = code;
     this.#check(id, batch);

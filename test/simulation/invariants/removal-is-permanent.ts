@@ -17,7 +17,8 @@ export class RemovalIsPermanent implements Invariant {
   }
 
   onReplicaCreated({ id, node }: TrackedReplica): void {
-    if (node.hasUndetectedRollback || node.repairing) return; // a rolled-back data directory restores removed replicas
+    // an older copy of the data directory may bring back removed replicas
+    if (node.hasUndetectedRollback || node.repairing) return;
     if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
       this.#context.fail('RemovalIsPermanent', `replica ${id} was created again after its state was deleted`);
   }

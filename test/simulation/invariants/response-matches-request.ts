@@ -2,10 +2,10 @@ import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 
 /**
- * A response is sent only once, and only on the connection of its request. Otherwise a client that waits with the same
- * request id would accept it as its own.
+ * A response is sent only once, and only on the connection of its request. Otherwise another client with the same
+ * request id pending would accept it as its own.
  *
- * Source: docs/protocol.md, "Frames".
+ * Source: docs/protocol.md.
  */
 export class ResponseMatchesRequest implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;

@@ -13,8 +13,9 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * A node whose data directory was rolled back does not vote, lead or acknowledge before it has detected the rollback.
- * Detection is possible because all peers remember an incarnation that the old copy lacks.
+ * A node whose data directory was replaced with an older copy (a rollback) does not vote, lead or acknowledge before it
+ * has detected that. Each start of a directory has a random id, its incarnation. Detection is possible because all
+ * peers remember an incarnation that the old copy lacks.
  *
  * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/operations.md, "Backup and restore".
  */

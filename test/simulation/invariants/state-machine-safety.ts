@@ -3,7 +3,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * A replica applies only entries that are committed and locally durable, so all replicas apply the same entry at an
- * index.
+ * index. The check extends to `applier.target`, the highest index that the replica has allowed itself to apply.
  *
  * Source: Ongaro & Ousterhout 2014, figure 3 and §5.4.3; safety rule 4 (applied <= min(commit, durable)) in
  *         docs/design-safety.md.

@@ -1,11 +1,12 @@
-// Projects a sharded history onto single keys.
+// Projects the history of a sharded store onto single keys, so that each key can be checked for linearizability on its
+// own.
 //
 // Claim:   if the store is linearizable for each key, each projection is a linearizable history of a single store.
 // Why:     an operation's effect on a key, and its observation of the key, happen at one instant during the call. The
 //          projection omits other keys and results that depend on several keys, which only removes constraints.
 //
-// Revisions of different keys are unrelated. `minRevision` therefore requires only those writes to the key that have at
-// most that revision and completed before the call.
+// Each shard numbers its own writes, so the revisions of different keys are unrelated. A read with `minRevision`
+// therefore has to reflect only those writes to its key that completed before the call and have at most that revision.
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import { keyOfChange, keysOf, outputOf } from './tasks.js';
 

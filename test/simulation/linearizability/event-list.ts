@@ -1,7 +1,11 @@
-// The call and return events that the search has not linearized yet.
+// The call and return events that the search (search.ts) has not linearized yet. A task is one operation to be ordered.
+// Its "return" is the position by which it must have taken effect; a write that may never take effect has none.
 import type { Task } from './tasks.js';
 
-/** A doubly linked list of events in real-time order. Task i's call is node 2i + 1, and its return is node 2i + 2. */
+/**
+ * A doubly linked list of events in real-time order. Task i's call is list node 2i + 1, and its return is node 2i + 2.
+ * Node 0 is the head, and -1 marks the end.
+ */
 export class EventList {
   readonly #next: Int32Array;
   readonly #previous: Int32Array;

@@ -1,4 +1,5 @@
-// The keys that an operation reads and writes.
+// The keys that an operation reads and writes. The linearizability search uses them to skip orders that cannot make a
+// difference.
 import { changesOf, keyOfChange, keysWithin, rangeOf, type Task } from './tasks.js';
 
 export interface Footprint {
@@ -7,7 +8,7 @@ export interface Footprint {
   readonly writes: ReadonlySet<string>;
 }
 
-/** @param keys - The sorted keys of the partition. */
+/** @param keys - The sorted keys that a range operation may cover. */
 export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly string[]): Footprint {
   const { input } = op;
   const reads = new Set<string>();

@@ -32,6 +32,7 @@ interface Range {
 }
 
 interface ReadMode {
+  /** Whether the read may return an older state, as long as it includes `minRevision`. */
   readonly stale?: boolean | undefined;
   readonly minRevision?: number | undefined;
 }
@@ -51,8 +52,8 @@ export type Input =
   | { readonly op: 'transact'; readonly when: readonly Condition[]; readonly changes: readonly Change[] };
 
 /**
- * An entry as a client observed it. Unobserved fields are absent: `has` yields `{}`, and a plain `get` yields `{ value
- * }`.
+ * An entry as a client observed it. Unobserved fields are absent: `has` reveals none, and a plain `get` only the value.
+ * The revision is the number that the store assigned to the entry's last write.
  */
 export interface ObservedEntry {
   readonly key?: string | undefined;
@@ -98,8 +99,8 @@ export interface Operation {
   readonly return: number;
   readonly input: Input;
   /**
-   * The result. An `unknown` operation may take effect at any time after its call, or never. A `not-applied` one must
-   * not.
+   * The result. An `unknown` operation may take effect at any time after its call, or never. A `not-applied` operation
+   * never takes effect.
    */
   readonly outcome: Output | 'unknown' | 'not-applied';
   /** Timestamps in milliseconds, used only in reports. */

@@ -3,10 +3,11 @@
 // The input is a history (history.ts). The verdict is either success, or a one-line violation with the related
 // operations. The checker is deterministic, and imports only files of this directory. It works in four steps:
 //
-// 1. Check the revisions in one pass (revisions.ts).
+// 1. Check the revisions, the numbers that the store assigns to writes in order, in one pass (revisions.ts).
 // 2. Derive constraints on writes with unknown outcome, and drop the irrelevant ones (unknown.ts).
 // 3. Divide the history into partitions that share no key (partition.ts).
-// 4. Search for a legal order of each partition (search.ts), using a model of the store (model.ts).
+// 4. Search for a legal order of each partition's tasks, the operations to be ordered (search.ts), using a model of the
+//    store (model.ts).
 //
 // shards.ts extends this to sharded histories. For examples, see ../linearizability.test.ts.
 //
@@ -126,9 +127,9 @@ function unfinishedFailure(partition: Partition, result: SearchResult, steps: nu
 }
 
 /**
- * Builds the report for an illegal partition. A search without pruning hints gets further and so explains the violation
- * best. This first retries with no analysis of unknown writes. If that does not finish, it retries knowing only which
- * of them were observed.
+ * Builds the report for an illegal partition. The constraints from unknown.ts stop the search early, often far from the
+ * cause of the violation. To get a better explanation, this repeats the search without that analysis. If that takes too
+ * long, it repeats the search with the analysis, but without its ordering constraints.
  */
 function explainIllegal(
   partition: Partition,

@@ -1,4 +1,5 @@
-// Derives ordering constraints from revisions that increase only per key.
+// Derives ordering constraints for the linearizability search from revisions, the numbers that the store assigns to
+// writes. This is for sharded stores, in which revisions increase only per key. A task is one operation to be ordered.
 import { keysWrittenBy, observationsOf, type Task } from './tasks.js';
 
 /**

@@ -1,8 +1,10 @@
-// The sequential specification of the store (docs/protocol.md), as a state machine over the keys of one partition.
+// The sequential specification of the store (docs/protocol.md), against which the linearizability search tests each
+// step. It is a state machine over one partition: a set of keys that is checked independently. A task is one operation
+// to be ordered, and a revision is the number that the store assigns to a write.
 //
 // If a write's revision was not reported, the model tries each possibility as a separate state: every revision that was
-// observed on the key with that value, and an unobserved revision. Later observations rule out the wrong ones. The
-// model does not check that an unused number is available for an unobserved revision.
+// observed on the key with that value, and a revision that no client observed. Later observations rule out the wrong
+// ones. The model does not check that the known revisions leave a gap for an unobserved one.
 import type { Change, Condition, Input, ObservedEntry, Output } from './history.js';
 import {
   changesOf,
@@ -22,7 +24,7 @@ export interface ModelEntry {
   readonly bytes: number;
   /** Zero stands for a revision that no client observed. */
   readonly revision: number;
-  /** The id of the value if it is an observed unique value, one that its key can have only once. Otherwise -1. */
+  /** An id for the value, if a client observed it and it is unique: the key can have had it only once. Otherwise -1. */
   readonly uniqueValueId: number;
 }
 
@@ -59,7 +61,7 @@ export class Model {
   /**
    * @param keys - The sorted keys of the partition.
    * @param tasks - The tasks of the partition, with all known revisions filled in.
-   * @param canonicalize - Maps a value to the one that represents it in a state.
+   * @param canonicalize - Maps equivalent values that no client observed to one placeholder (see unknown.ts).
    */
   constructor(
     keys: readonly string[],

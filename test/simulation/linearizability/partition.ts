@@ -15,7 +15,8 @@ export interface Partition {
 }
 
 /**
- * Returns the smallest partitions such that each operation's keys are in one of them. Preserves the order of the tasks.
+ * Returns the smallest partitions such that each task (an operation to be ordered) has all its keys in one of them.
+ * Preserves the order of the tasks.
  */
 export function partitionTasks(tasks: readonly Task[]): Partition[] {
   const keys = allKeys(tasks.map((task) => task.op));

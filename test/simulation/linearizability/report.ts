@@ -1,4 +1,4 @@
-// Formats operations and entries for violation messages.
+// Formats operations and entries for the violation messages of the linearizability checker.
 import type { Condition, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import type { ModelEntry } from './model.js';
 import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, rangeOf } from './tasks.js';
@@ -85,6 +85,9 @@ export function describeObserved(observed: ObservedEntry | null): string {
   return observed.revision === undefined ? value : `${value} (revision ${observed.revision})`;
 }
 
+/**
+ * Describes an entry of the model. A leading NUL or revision 0 is a placeholder for something that no client observed.
+ */
 export function describeModelEntry(entry: ModelEntry | null): string {
   if (entry === null) return 'no entry';
   if (entry.value.startsWith('\0')) return 'an unobserved value';
@@ -107,7 +110,8 @@ function involvedKeys(op: Operation): Set<string> {
 
 /**
  * Returns `op` and the operations that help to understand its violation, in call order and at most `RELATED_MAX`.
- * Prefers the writes that it observed, then concurrent operations, then the latest earlier ones on its keys.
+ * Prefers the writes that it observed, then `candidates` (the operations that the search could have ordered next), then
+ * concurrent operations, then the latest earlier ones on its keys.
  */
 export function relatedOperations(op: Operation, history: History, candidates: readonly Operation[]): Operation[] {
   const keys = involvedKeys(op);

@@ -34,7 +34,10 @@ interface RevisionInterval {
   readonly endedBy: KeyWrite | undefined;
 }
 
-/** A lower bound for revisions, and the operation that returned it. */
+/**
+ * A "floor": the highest revision returned so far, which later operations must reflect, and the operation that returned
+ * it.
+ */
 interface RevisionFloor {
   readonly revision: number;
   readonly source: Operation | null;
@@ -179,7 +182,12 @@ class RevisionCheck {
     return `${key} had a different value at revision ${observed.revision} in: ${describe(first.op)}`;
   }
 
-  /** Returns an error if no single log prefix explains all of the operation's observations, and null otherwise. */
+  /**
+   * Returns an error if no single log prefix explains all of the operation's observations, and null otherwise.
+   *
+   * Each observation narrows the interval `[from, to]` of possible prefixes. `reason` explains the current `from`, and
+   * `overwrite` the current `to`. Observations that fit several intervals are checked at the end.
+   */
   #checkPointInTime(op: Operation): string | null {
     let { from, to, reason } = this.#allowedInterval(op);
     let end: { readonly key: string; readonly by: KeyWrite } | undefined;

@@ -1,20 +1,26 @@
 // Searches for an order of a partition's operations that is consistent with real time and with every result.
 //
 // The algorithm is that of Wing and Gong (1993) with Lowe's memoization (2017), as in Porcupine. Any operation that was
-// called before the first remaining return may come next. The search takes one that the model accepts, continues, and
-// backtracks at a dead end. It never enters a configuration twice. An "unknown write" is one with unknown outcome. A
-// task is "required" if it is known to have taken effect.
+// called before the first remaining return may come next. The search "takes" one that the model accepts, by appending
+// it to the order. It then continues, and backtracks at a dead end. It never enters a configuration twice.
+//
+// Terms:
+//
+// - A partition is a set of keys with their operations, and a task is one of these operations.
+// - A revision is the number that the store assigns to a write.
+// - A task is "required" if it is known to have taken effect.
+// - An "unknown write" is one with unknown outcome. It is "unused" while no operation after it depends on it.
 //
 // These rules prune the search:
 //
 // - A configuration is memoized by its state and its window: the first remaining return and the remaining calls before
 //   it. The window determines the set of operations taken, since all other earlier calls were taken and no later call
-//   can be. A configuration is also skipped if it differs from a visited one only in having used more unknown writes.
+//   can be. A configuration is also skipped if it differs from a visited one only in having taken more unknown writes.
 // - A read-only operation that matches the state is taken immediately, without alternatives. It changes nothing, so a
 //   legal order in which it comes later stays legal when it is moved here.
-// - With global revisions, writes with a known revision are taken in revision order.
-// - With per-key revisions, only the operations on which the first return may depend are tried. The others can follow
-//   it.
+// - If revisions increase across all keys, writes with a known revision are taken in revision order.
+// - If revisions increase only per key, the search tries only the operation that returns first and those that may have
+//   to precede it. All others can come later.
 // - Identical unknown writes ("twins") are interchangeable, so they are taken in call order.
 // - A run of unknown writes must end with an operation that depends on each of them, directly or transitively
 //   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
@@ -99,19 +105,19 @@ class Search {
   /** For each task, the tasks that must precede it in addition to the real-time order. */
   readonly #predecessors: readonly (readonly number[])[];
   readonly #footprints: readonly Footprint[];
-  /**
-   * For each task, the unique values that it observed. `#pendingObservers` counts each value's observers not yet taken.
-   */
+  /** For each task, the ids of the unique values that it observed. */
   readonly #uniqueValuesSeen: readonly (readonly number[])[];
+  /** For each unique value, the number of its observers that are not taken yet. */
   readonly #pendingObservers: Int32Array;
   readonly #isTaken: Uint8Array;
   /**
-   * The visited configurations. The key omits the remaining unknown writes, and the value lists the sets that were
-   * seen.
+   * The visited configurations. The key describes everything but the unknown writes that remain. The value lists each
+   * set of remaining unknown writes with which the key was visited.
    */
   readonly #visited = new Map<string, readonly ReadonlySet<number>[]>();
   readonly #order: number[] = [];
   readonly #frames: Frame[] = [];
+  /** The position in `#byRevision` of the next write to take. */
   #rank = 0;
   #steps = 0;
   #wasTruncated = false;
@@ -166,7 +172,10 @@ class Search {
     return { outcome, steps: this.#steps, ...this.#best };
   }
 
-  /** Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. */
+  /**
+   * Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. The candidate
+   * is "movable" if it is an unknown write whose position no revision fixes; it then becomes unused itself.
+   */
   #unusedWritesAfter(frame: Frame, taskIndex: number, state: State): readonly number[] | null {
     const { output, knownRevision } = this.#task(taskIndex);
     const isMovable = output === null && knownRevision === 0 && state.lastRevision === frame.state.lastRevision;

@@ -1,8 +1,10 @@
-// Checks that a sharded history is strictly serializable. Revisions of different keys are unrelated in such a history.
+// Checks that the history of a sharded store is strictly serializable. Each shard numbers its own writes, so these
+// numbers (revisions) are unrelated between keys.
 //
-// First, each key is checked separately, including its revisions (by-key.ts). Then one order is searched for all keys
-// together. In that order, transactions, multi-key reads, snapshot scans and backups are atomic, and each key's
-// revisions increase. Other scans and range deletions proceed shard by shard, so they count as one operation per key.
+// First, each key is checked separately, including its revisions (by-key.ts). Then the checker searches for one order
+// of the operations on all keys. In that order, transactions, multi-key reads, snapshot scans and backups are atomic,
+// and each key's revisions increase. Other scans and range deletions proceed shard by shard, so they count as one
+// operation per key.
 import { historiesByKey, projectOntoKey } from './by-key.js';
 import type { History, Input } from './history.js';
 import { checkHistory, type Verdict } from './index.js';

@@ -1,4 +1,5 @@
-// The tasks of the search, and helpers that find the keys that an operation names, observes and writes.
+// Tasks, which are the operations that the linearizability search (search.ts) must put in order, and helpers that find
+// the keys that an operation names, observes and writes.
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 
 /**
@@ -88,7 +89,9 @@ export function keysWrittenBy(input: Input): ReadonlySet<string> {
   return new Set(changesOf(input).map(keyOfChange));
 }
 
-/** Returns whether `revision` belongs to a known write to `key`. */
+/**
+ * Returns whether `revision` belongs to a known write to `key`. Revision 0, which means an absent key, counts as known.
+ */
 export type IsKnownWrite = (key: string, revision: number) => boolean;
 
 export function knownWritesIn(tasks: readonly Task[]): IsKnownWrite {

@@ -1,9 +1,14 @@
-// The writes to each key, ordered by revision where that is known.
+// The writes to each key, ordered by revision (the number that the store assigns to a write) where that is known.
+// revisions.ts uses them to find the write that produced an observed entry.
 import type { Change, ObservedEntry, Operation } from './history.js';
 import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';
 
 /** The effect of a write on one key, if the write is applied. */
 interface Effect {
+  /**
+   * Whether the key has an entry afterwards. `either` is for a range deletion with a limit, which may not reach the
+   * key.
+   */
   readonly result: 'an entry' | 'no entry' | 'either';
   /** The resulting value, or null if it depends on the previous value. */
   readonly value: string | null;
@@ -114,6 +119,9 @@ function effectsOf(task: Task, keys: readonly string[]): Map<string, Effect> {
   return effects;
 }
 
+/**
+ * Combines an operation's changes to one key. The resulting value ends with `suffix`, and equals it if `exact` is true.
+ */
 function effectOf(changes: readonly Change[], op: Operation): Effect {
   let text = { exact: false, suffix: '', isNumber: false };
   let result: Effect['result'] = 'an entry';

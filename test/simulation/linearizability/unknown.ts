@@ -37,8 +37,8 @@ interface KeyFacts {
   /** The writer of each token. Null if the token is written more than once. */
   readonly writers: Map<string, Task | null>;
   /**
-   * For each observed token, the earliest event position by which it was observed. Infinity if a condition only named
-   * it.
+   * For each observed token, the earliest event position at which some result had revealed it. Infinity if it only
+   * appeared in a condition.
    */
   readonly observedBy: Map<string, number>;
   /** Whether some operation depended on the key without revealing its value. */
@@ -207,6 +207,7 @@ function recordCondition(keyFacts: KeyFacts | undefined, observer: Task, conditi
   }
 }
 
+/** Returns whether the task is an unknown put or append that no operation can have noticed. */
 function canBeDropped(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolean {
   const { input } = task.op;
   if (task.output !== null || (input.op !== 'put' && input.op !== 'append')) return false;

@@ -1,3 +1,4 @@
+// Sends administrative requests straight to a node's key-value service, bypassing the simulated client network.
 import { FRAME } from '../../../ts/proto/frame.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import { type DecodedResponse, decodeResponse, membersFrame } from '../../support/simulated/frames.js';
@@ -6,7 +7,7 @@ import type { SimulatedNode } from '../node.js';
 
 const TIMEOUT_MS = 2_000;
 
-/** Sends a membership request to the leader. Calls `done` once, with null after a timeout. */
+/** Sends a membership request to the meta group's leader. Calls `done` once, with null after a timeout. */
 export function sendMembershipRequest(
   sim: SimulationContext,
   request: MembersRequest,
@@ -20,8 +21,8 @@ export function sendMembershipRequest(
 }
 
 /**
- * Delivers a client frame to a node. Calls `done` once, with null after a timeout, and then treats the connection as
- * closed.
+ * Delivers a request to a node. Calls `done` once, with the response or with null after a timeout. After that, the node
+ * sees the connection as closed.
  */
 export function sendFrame(
   sim: SimulationContext,
@@ -44,7 +45,7 @@ export function sendFrame(
       // Ignore responses from a stopping process. They race with the closing of its storage, which is not
       // deterministic.
       const isStopping = target?.kvNode == null;
-      if (response[0] !== FRAME.leader && !isStopping) finish(response); // a leader frame is only a notification
+      if (response[0] !== FRAME.leader && !isStopping) finish(response); // a `leader` frame only announces the leader
     },
   };
   target?.clock?.poll(() => target.kvNode?.service.handle(frame, connection));

@@ -7,7 +7,10 @@ import { sendMembershipRequest } from './admin-requests.js';
 
 const RETRY_MS = 100;
 
-/** Creates joining nodes, and retries their join requests until they succeed or are cancelled. */
+/**
+ * Creates nodes that ask to join the running cluster, and retries their join requests until they succeed or are
+ * cancelled.
+ */
 export class JoiningNodes {
   readonly #sim: SimulationContext;
   /** The nodes that wait for a response, each with a function that aborts its join. */
@@ -31,7 +34,10 @@ export class JoiningNodes {
     return node;
   }
 
-  /** Resolves when the node has started, or when it waits for a join response, which needs virtual time to advance. */
+  /**
+   * Resolves when the node has started or has sent its join request. The caller must not wait for more, because the
+   * response arrives only after virtual time has advanced.
+   */
   untilStartedOrJoining(startup: Promise<void>): Promise<void> {
     const joinRequested = new Promise<void>((resolve) => {
       this.#onJoinRequest = resolve;

@@ -1,8 +1,9 @@
-// Simulates an operator who changes the membership continually, even during faults. Nodes join, replace others and are
-// removed, leadership is transferred, and removed nodes sometimes restart with their old disks.
+// Simulates an administrator who changes the membership continually, even during faults. Nodes join, replace others and
+// are removed, leadership is transferred, and removed nodes sometimes restart with their old disks. Each node occupies
+// a "machine", a numbered set of addresses that a later node can reuse.
 //
-// It follows the documented rules: while a member's disk is lost, no intact member is removed. A failure to recover is
-// therefore a bug.
+// The administrator follows the documented rules: while a member's disk is lost, no intact member is removed. A failure
+// to recover is therefore a bug.
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
@@ -76,6 +77,7 @@ export class MembershipChanger {
     else if (this.#inFlight === 0) this.#send(this.#drawRequest(conf));
   }
 
+  /** Returns the id of a machine without a node, or 0 if there is none. */
   #findFreeMachine(): number {
     const { initialMachines, sim } = this.#deps;
     const taken = new Set(sim.cluster.nodes.map(({ machineId }) => machineId));
@@ -106,6 +108,10 @@ export class MembershipChanger {
     sim.enqueueTask(() => decommission(node));
   }
 
+  /**
+   * Draws a request: remove a node, replace it with a learner, make it the leader, or set the number of voters. Returns
+   * null if the drawn request is unsafe or impossible.
+   */
   #drawRequest(conf: GroupConf): MembersRequest | null {
     const { prng, sim, initialMachines } = this.#deps;
     const { intactNodes } = sim.faultBudget;

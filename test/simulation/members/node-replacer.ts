@@ -1,5 +1,5 @@
-// Simulates an operator who replaces nodes whose disks were wiped, following docs/operations.md. A new node joins, and
-// `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
+// Simulates an administrator who replaces nodes whose disks were wiped, following docs/operations.md. A new node joins,
+// and `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
 import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { SimulationContext } from '../faults/context.js';
@@ -35,7 +35,8 @@ export class NodeReplacer {
   }
 
   /**
-   * Whether no live shard remains on a wiped node. Such a node stays a member only if a lost shard has a replica on it.
+   * Whether all wiped nodes have been dealt with. A wiped node may stay a member only if it had a replica of a shard
+   * that has permanently lost its quorum, and has no replica of any other shard.
    */
   get isDone(): boolean {
     const { sim } = this.#deps;
@@ -61,7 +62,8 @@ export class NodeReplacer {
     const conf = committedConf(sim);
     if (conf === null || this.#isRequestPending || this.isDone) return;
     const lost = this.#lostMembersOf(conf);
-    // The leader rejects joins while a member has never connected, so that member must be removed first.
+    // The leader rejects joins while a member has never connected (its `uid` is null), so that member must be removed
+    // first.
     const neverConnected = lost.find((id) => conf.members.get(id)?.uid === null);
     if (neverConnected !== undefined) this.#send({ type: 'remove', id: neverConnected });
     if (neverConnected !== undefined || this.#membershipChanger.joiningNodes.pendingCount > 0) return;

@@ -1,4 +1,4 @@
-// Simulates an operator who splits and moves shards continually, even during faults, by sending requests to random
+// Simulates an administrator who splits and moves shards continually, even during faults, by sending requests to random
 // nodes.
 
 import { decodeError } from '../../../ts/proto/connection-frames.js';
@@ -51,6 +51,7 @@ export class PlacementChanger {
     if ((splitLimits.size ?? splitLimits.load) !== null) this.#setLimits();
   }
 
+  /** Sends the thresholds for automatic splits, and retries until a node confirms them. */
   #setLimits(): void {
     const { sim, prng, splitLimits } = this.#deps;
     sim.schedule(RETRY_MS, () => {
@@ -79,6 +80,10 @@ export class PlacementChanger {
     });
   }
 
+  /**
+   * Draws a request. `move` and `lead` pin a shard's nodes or leader, `release` unpins them, and `shards` fetches the
+   * shard map.
+   */
   #drawRequest(): PlacementRequest {
     const { prng, splitKeys } = this.#deps;
     const { shards } = this.#shardMap;

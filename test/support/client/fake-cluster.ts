@@ -1,4 +1,7 @@
-// A fake sharded store for client tests. Its groups can split, and it can serve an outdated shard map.
+// A fake sharded store for client tests. Each shard (a key range) is served by one `GroupModel`. Shards can split, and
+// the cluster can serve an outdated shard map, the table from which a client learns which group owns a key.
+//
+// Group 1 is the meta group. As in a real cluster, it owns all keys until the first split, and none afterwards.
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/txn.js';
@@ -18,6 +21,7 @@ export class FakeCluster {
   readonly maps: ShardMap[] = [];
   /** The number of versions by which the served shard map lags the current one. */
   shardMapLag = 0;
+  /** The key range of each group. Null for the meta group once it owns no keys. */
   readonly #bounds = new Map<number, Bounds | null>();
 
   constructor() {
@@ -40,7 +44,8 @@ export class FakeCluster {
   }
 
   /**
-   * Runs a cross-shard batch atomically: moves its keys to the coordinator, executes it there and moves the keys back.
+   * Runs a batch whose keys are in several shards atomically. `coordinator` is the group that received the batch: the
+   * keys are moved to it, the batch is executed there, and the keys are moved back.
    */
   #executeCrossShard(coordinator: GroupModel, frame: Uint8Array): Uint8Array {
     const keys = [...decodeBatchKeys(frameBody(frame)).keys()];
@@ -63,7 +68,8 @@ export class FakeCluster {
   }
 
   /**
-   * Splits shards so that a group starts at each of `keys`. The first call first moves all keys out of the meta group.
+   * Splits shards so that a group starts at each of `keys`. Before the first split, a new group takes over all keys
+   * from the meta group.
    */
   split(...keys: string[]): void {
     if (this.#bounds.get(1) !== null) this.#splitAt(1, '');
@@ -74,6 +80,7 @@ export class FakeCluster {
     this.#publishShardMap();
   }
 
+  /** Moves the keys from `key` upwards to a new group. An empty `key` moves all keys. */
   #splitAt(parent: number, key: string): void {
     const parentModel = this.groups.get(parent);
     const bounds = this.#bounds.get(parent);

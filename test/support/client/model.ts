@@ -1,5 +1,9 @@
-// An in-memory model of one Raft group for client tests: a log, a key-value map and a session table. It takes request
-// frames and returns response frames.
+// An in-memory model of one Raft group for client tests. It takes request frames and returns response frames, without
+// replication.
+//
+// Every command gets the next revision. A client registers a session and numbers its batches of commands, so that a
+// retried batch is applied only once (Raft thesis, §6.3). A read snapshot is a frozen copy of the data, from which a
+// scan reads its pages.
 
 import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
@@ -13,7 +17,8 @@ import {
 import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeReadKeys, decodeReadSummary } from '../../../ts/proto/read-batch.js';
-import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
+import { BATCH_STATUS, COMMAND_STATUS } from '../../../ts/proto/result-batch.js';
+import { decodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import { decodeBatchKind } from '../../../ts/proto/txn.js';
 import {
   buildReadResult,
@@ -23,6 +28,11 @@ import {
   type EntryFields,
 } from '../result-encoders.js';
 
+/** The flags of a command's result. */
+const RESULT_FLAG = { present: 1, isCondition: 2 } as const;
+/** The group id in every response frame. */
+const REPLY_GROUP = 1;
+
 interface StoredEntry {
   readonly key: Buffer;
   readonly value: Buffer;
@@ -31,9 +41,11 @@ interface StoredEntry {
 
 interface Session {
   lastSequence: number;
+  /** The encoded results by batch sequence number, kept for retries until the client acknowledges them. */
   readonly results: Map<number, Uint8Array>;
 }
 
+/** The stored entries, by hex-encoded key. */
 type State = Map<string, StoredEntry>;
 
 /** A command that the model has applied. */
@@ -42,6 +54,7 @@ export interface AppliedCommand {
   readonly kind: number;
   readonly key: string;
   readonly value: string;
+  /** The command's numeric argument, such as the amount of an increment. */
   readonly number: number;
   /** False for a range deletion that matched no keys. */
   readonly changed: boolean;
@@ -78,19 +91,23 @@ export class GroupModel {
     const { kind, request } = readFrameHeader(frame);
     const body = frameBody(frame);
     if (!this.#ownsReadKeys(kind, body))
-      return encodeError(new EraftError('ERAFT_WRONG_SHARD', 'some of these keys belong to another shard'), 1, request);
-    if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, 1, request, 0, this.write(body));
-    if (kind === FRAME.read) return encodeFrame(FRAME.readReply, 1, request, 0, this.#read(body));
+      return encodeError(
+        new EraftError('ERAFT_WRONG_SHARD', 'some of these keys belong to another shard'),
+        REPLY_GROUP,
+        request,
+      );
+    if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, REPLY_GROUP, request, 0, this.write(body));
+    if (kind === FRAME.read) return encodeFrame(FRAME.readReply, REPLY_GROUP, request, 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
     if (kind === FRAME.closeReadSnapshot) {
       this.readSnapshots.delete(decodeCloseReadSnapshot(body));
-      return encodeFrame(FRAME.readSnapshotClosed, 1, request, 0, new Uint8Array(0));
+      return encodeFrame(FRAME.readSnapshotClosed, REPLY_GROUP, request, 0, new Uint8Array(0));
     }
     if (kind === FRAME.status) {
       const node = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
-      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, nodes: [node] }), 1, request);
+      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, nodes: [node] }), REPLY_GROUP, request);
     }
-    return encodeError(new EraftError('ERAFT_BAD_REQUEST', `kind ${kind}`), 1, request);
+    return encodeError(new EraftError('ERAFT_BAD_REQUEST', `kind ${kind}`), REPLY_GROUP, request);
   }
 
   /**
@@ -101,7 +118,7 @@ export class GroupModel {
     if (kind === FRAME.read) return this.owns({ keys: decodeReadKeys(body) });
     if (kind !== FRAME.scan) return true;
     const scanRequest = decodeScanRequest(body);
-    return scanRequest.snapshot > 1 || this.owns(scanRequest);
+    return scanRequest.snapshot > SNAPSHOT.open || this.owns(scanRequest);
   }
 
   /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
@@ -112,24 +129,27 @@ export class GroupModel {
     const firstRevision = this.revision + 1;
     this.revision += count;
     if (commands[0]?.kind === COMMAND.register) {
-      if (!this.owns({ keys: [new Uint8Array(0)] })) return buildResultBatch({ status: 5, count });
+      if (!this.owns({ keys: [new Uint8Array(0)] }))
+        return buildResultBatch({ status: BATCH_STATUS.wrongShard, count });
       this.sessions.set(firstRevision, { lastSequence: 0, results: new Map() });
       return buildResultBatch({ firstRevision, count });
     }
+    // A batch without a session is not deduplicated.
     if (head.session === 0)
       return buildResultBatch({ firstRevision, count, results: this.#execute(commands, firstRevision) });
     const session = this.sessions.get(head.session);
-    if (session === undefined) return buildResultBatch({ status: 1, count });
+    if (session === undefined) return buildResultBatch({ status: BATCH_STATUS.sessionUnknown, count });
     for (const sequence of session.results.keys()) if (sequence <= head.acknowledged) session.results.delete(sequence);
     if (head.sequence <= session.lastSequence) {
       return (
-        session.results.get(head.sequence) ?? buildResultBatch({ status: 3, count, lastSequence: session.lastSequence })
+        session.results.get(head.sequence) ??
+        buildResultBatch({ status: BATCH_STATUS.resultsDiscarded, count, lastSequence: session.lastSequence })
       );
     }
     if (head.sequence !== session.lastSequence + 1)
-      return buildResultBatch({ status: 2, count, lastSequence: session.lastSequence });
+      return buildResultBatch({ status: BATCH_STATUS.sequenceGap, count, lastSequence: session.lastSequence });
     if (decodeBatchKind(body) !== 'crossShard' && !commands.every((command) => this.#ownsCommandKeys(command)))
-      return buildResultBatch({ status: 5, count, lastSequence: session.lastSequence });
+      return buildResultBatch({ status: BATCH_STATUS.wrongShard, count, lastSequence: session.lastSequence });
     session.lastSequence = head.sequence;
     const results = this.#execute(commands, firstRevision);
     const response = buildResultBatch({ firstRevision, count, lastSequence: session.lastSequence, results });
@@ -142,6 +162,7 @@ export class GroupModel {
     return this.owns(kind === COMMAND.deleteRange ? { first: key, end: value } : { keys: [key] });
   }
 
+  /** Returns the results of the commands. A batch of only plain puts and deletes (blind writes) has no results. */
   #execute(commands: readonly DecodedCommand[], firstRevision: number): CommandResultFields[] {
     const results: CommandResultFields[] = [];
     let revision = firstRevision;
@@ -161,6 +182,7 @@ export class GroupModel {
     return allBlindWrites ? [] : results;
   }
 
+  /** Executes a transaction. `parts` are its conditions (the kinds from `revisionIs` upwards) and its operations. */
   #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
     const failed = conditions.flatMap((c, index): CommandResultFields[] =>
@@ -168,15 +190,19 @@ export class GroupModel {
     );
     if (failed.length > 0)
       return [
-        { status: 1, count: failed.length },
-        ...failed.map((f) => ({ ...f, status: 1, flags: (f.flags ?? 0) | 2 })),
+        { status: COMMAND_STATUS.conditionFailed, count: failed.length },
+        ...failed.map((f) => ({
+          ...f,
+          status: COMMAND_STATUS.conditionFailed,
+          flags: (f.flags ?? 0) | RESULT_FLAG.isCondition,
+        })),
       ];
     const staged: State = new Map(this.state);
     const appliedBefore = this.applied.length;
     const operations = parts.filter((p) => p.kind < COMMAND.revisionIs);
     for (const [index, operation] of operations.entries()) {
       const result = this.#apply(staged, operation, revision);
-      if (result.status !== undefined && result.status !== 0) {
+      if (result.status !== undefined && result.status !== COMMAND_STATUS.ok) {
         this.applied.length = appliedBefore;
         return [{ status: result.status, number: index }];
       }
@@ -200,17 +226,18 @@ export class GroupModel {
     else if (command.kind === COMMAND.delete) state.delete(key);
     else if (command.kind === COMMAND.append) {
       const value = Buffer.concat([previous?.value ?? Buffer.alloc(0), command.value]);
-      if (value.length > LIMITS.valueBytesMax) return { status: 3 };
+      if (value.length > LIMITS.valueBytesMax) return { status: COMMAND_STATUS.overLimit };
       put(value);
       result = { number: value.length };
     } else if (command.kind === COMMAND.increment) {
       const text = previous?.value.toString() ?? '0';
-      if (!/^-?\d+$/.test(text)) return { status: 2 };
+      if (!/^-?\d+$/.test(text)) return { status: COMMAND_STATUS.notANumber };
       const value = Number(text) + command.number;
-      if (!Number.isSafeInteger(value)) return { status: 3 };
+      if (!Number.isSafeInteger(value)) return { status: COMMAND_STATUS.overLimit };
       put(Buffer.from(String(value)));
       result = { number: value };
     } else if (command.kind === COMMAND.deleteRange) {
+      // `key` and `value` are the bounds of the range. `number` limits the deletions, unless it is negative.
       const keys = entriesInRange(state, command.key, command.value);
       if ((command.flags & COMMAND_FLAG.fromEnd) !== 0) keys.reverse();
       const deleted = command.number < 0 ? keys : keys.slice(0, command.number);
@@ -246,13 +273,13 @@ export class GroupModel {
   #scan(body: Uint8Array, request: number): Uint8Array {
     const scanRequest = decodeScanRequest(body);
     let { snapshot } = scanRequest;
-    if (snapshot === 1) {
+    if (snapshot === SNAPSHOT.open) {
       snapshot = ++this.#lastSnapshotId;
       this.readSnapshots.set(snapshot, new Map(this.state));
     }
-    const state = snapshot === 0 ? this.state : this.readSnapshots.get(snapshot);
+    const state = snapshot === SNAPSHOT.none ? this.state : this.readSnapshots.get(snapshot);
     if (state === undefined)
-      return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), 1, request);
+      return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), REPLY_GROUP, request);
     const range = entriesInRange(state, scanRequest.first, scanRequest.end);
     if (scanRequest.reverse) range.reverse();
     const page = range.slice(0, Math.min(scanRequest.limit, this.pageEntriesMax));
@@ -266,7 +293,7 @@ export class GroupModel {
     }));
     return encodeFrame(
       FRAME.scanPage,
-      1,
+      REPLY_GROUP,
       request,
       0,
       buildScanPage({ revision: this.revision, more, snapshot: more ? snapshot : 0, entries }),
@@ -274,6 +301,7 @@ export class GroupModel {
   }
 }
 
+/** Counts the commands, without the conditions and operations (`parts`) that follow a transaction. */
 function countTopLevel(commands: readonly DecodedCommand[]): number {
   let count = 0;
   for (let i = 0; i < commands.length; i++) {
@@ -291,7 +319,7 @@ function conditionHolds(state: State, condition: DecodedCommand): boolean {
 }
 
 function entryResult(entry: StoredEntry | undefined): CommandResultFields {
-  return entry === undefined ? {} : { flags: 1, value: entry.value, revision: entry.revision };
+  return entry === undefined ? {} : { flags: RESULT_FLAG.present, value: entry.value, revision: entry.revision };
 }
 
 function entriesInRange(state: State, first: Uint8Array, end: Uint8Array): StoredEntry[] {

@@ -1,4 +1,5 @@
-// A `Clock` for client tests. Time advances only when the test calls `advance`.
+// A `Clock` for client tests. Time advances only when the test calls `advance`. A turn is one iteration of the event
+// loop: the client collects the calls of a turn and sends them from an `endOfTurn` callback.
 import type { Clock, Timer } from '../../../ts/base/clock.js';
 
 interface PendingTimer {

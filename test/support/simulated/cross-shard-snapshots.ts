@@ -1,5 +1,8 @@
-// Helpers for the cross-shard snapshot scenarios: three shards with known leaders, and hooks that count or delay the
-// steps of a snapshot.
+// Helpers for the scenarios about cross-shard snapshots: three shards with known leaders, and hooks that count or delay
+// the steps of a snapshot.
+//
+// A cross-shard snapshot is a point-in-time view of several shards, which scans, `getMany` and backups use. One node
+// takes it by sending a sequence of requests, the steps (see `SnapshotStep`), to the other nodes.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';
@@ -11,9 +14,7 @@ import { readBackupEntries } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
 import { LONG_TIMEOUT_MS, ShardedHarness, type ShardedHarnessOptions } from './sharded-harness.js';
 
-/**
- * One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key starts with the value '0'.
- */
+/** One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key's initial value is '0'. */
 export const SHARD_KEYS = ['1', '2', '3'];
 
 export async function openThreeShards(
@@ -97,6 +98,7 @@ export async function delaySnapshotStep(
   await harness.runFor(20);
 }
 
+/** Returns the number of RocksDB snapshots that these nodes hold open for reads. */
 export function countReadSnapshots({ sim }: ShardedHarness, nodes = sim.ids): number {
   return nodes.reduce((sum, id) => sum + (sim.kvNode(id).metrics().storage?.storeReadSnapshots ?? 0), 0);
 }

@@ -20,7 +20,7 @@ import {
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 
-/** The secret of every session that a test opens with these frames. */
+/** The secret of every client session that these frames use. A write must present its session's id and secret. */
 export const SESSION_SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 export interface Put {
@@ -28,6 +28,7 @@ export interface Put {
   readonly value: string | Uint8Array;
 }
 
+/** `request` is the request id. `session` and `sequence` identify the batch, so that a retry is applied only once. */
 export interface WriteOptions {
   readonly request?: number;
   readonly deadlineMs?: number;
@@ -82,6 +83,7 @@ export function readFrame(keys: readonly string[], options: ReadOptions = {}): B
   return frame;
 }
 
+/** Encodes a request to list or change the cluster's members. */
 export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffer {
   const frame = Buffer.from(encodeMembersRequest(request));
   stampRequest(frame, FRAME.members, 1, deadlineMs);

@@ -1,5 +1,8 @@
 // An oracle for the Raft scenarios. It intercepts each node's storage calls to record the entries that are written and
 // applied, and checks Log Matching and State Machine Safety.
+//
+// The scenarios have a single Raft group, `META_GROUP`. The storage applies a committed entry in two steps: `execute`
+// computes its results in memory, and `apply` writes them to RocksDB. The oracle treats either call as applying it.
 import assert from 'node:assert/strict';
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import { RECORD_HEADER_BYTES, type Storage } from '../../../ts/storage/index.js';
@@ -79,6 +82,7 @@ export class LogOracle {
   #checkLogMatching(slab: Uint8Array, start: number, end: number): void {
     const bytes = Buffer.from(slab.buffer, slab.byteOffset, slab.length);
     for (let offset = start; offset < end; ) {
+      // Record header: checksum at byte 0, payload length at 4, index at 16, term at 24. Records are padded to 8 bytes.
       const payloadEnd = offset + RECORD_HEADER_BYTES + bytes.readUInt32LE(offset + 4);
       const entryId = {
         index: Number(bytes.readBigUInt64LE(offset + 16)),
@@ -111,7 +115,7 @@ export class LogOracle {
       const appliedTerm = this.#appliedTerms.get(index);
       assert.ok(
         term > 0 && (appliedTerm ?? term) === term,
-        `${nodeId} applies ${index}/${term}, another ${index}/${appliedTerm}`,
+        `node ${nodeId} applies term ${term} at index ${index}, but another node applied term ${appliedTerm}`,
       );
       this.#appliedTerms.set(index, term);
       this.#appliedIndexes.set(nodeId, index);

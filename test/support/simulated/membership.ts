@@ -1,4 +1,5 @@
-// Helpers that change the membership of a simulated cluster.
+// Helpers that change the membership of a simulated cluster. Their `build` parameter is the eraft version that a new
+// node runs.
 import assert from 'node:assert/strict';
 import { BUILD } from '../../../ts/base/version.js';
 import { toJoinResult } from '../../../ts/embed/join.js';

@@ -22,6 +22,7 @@ export interface RaftHarnessOptions {
 
 /** A write that a node accepted while it considered itself the leader. */
 export interface Proposal {
+  /** A unique marker that identifies the proposal in the log. It is written as a key. */
   readonly value: string;
   readonly nodeId: number;
   readonly term: number;
@@ -203,6 +204,7 @@ export class RaftHarness implements AsyncDisposable {
   waitForLeader(): number {
     for (let attempt = 0; attempt < 10; attempt++) {
       this.run(450 + this.randomInt(100));
+      // A deposed leader may not have noticed yet, so there can be leaders of several terms.
       const leaderByTerm = new Map<number, number>();
       for (const id of this.ids) {
         if (!this.isConnected(id) || !this.isLeader(id)) continue;
@@ -244,8 +246,8 @@ export class RaftHarness implements AsyncDisposable {
   }
 
   /**
-   * Runs the simulation until the leader has written the proposal to its log, which it does at the end of the turn.
-   * Returns the entry's id, or null after 20 ms.
+   * Runs the simulation until the leader has written the proposal to its log, which it does at the end of the current
+   * event-loop iteration. Returns the entry's id, or null after 20 ms.
    */
   waitForEntryId({ value }: Proposal): EntryId | null {
     for (let ms = 0; ms < 20 && this.log.entryIdOf(value) === null; ms++) this.run(1);
@@ -345,6 +347,10 @@ export class RaftHarness implements AsyncDisposable {
     };
   }
 
+  /**
+   * Blocks all links of the disconnected nodes. The hub (the in-memory network) is healed as a whole, so a reconnect
+   * heals everything and then blocks the remaining links again.
+   */
   #updateLinks(isReconnecting: boolean): void {
     const { hub } = this.sim;
     const pairs = this.ids.flatMap((a) => this.ids.filter((b) => b > a).map((b) => [a, b] as const));
@@ -357,6 +363,7 @@ export class RaftHarness implements AsyncDisposable {
     }
   }
 
+  /** Wraps the in-memory network to record each node's endpoint, count traffic and inject message faults. */
   #interceptNetwork(hub: MemoryHub): void {
     const endpoint = hub.endpoint.bind(hub);
     hub.endpoint = (...args) => {
@@ -366,7 +373,7 @@ export class RaftHarness implements AsyncDisposable {
     };
     const transmit = hub.transmit.bind(hub);
     const { onSend } = hub;
-    hub.onSend = null; // Call the hook below instead, when the frame is sent and before any injected delay.
+    hub.onSend = null; // The hub would call this hook after the injected delay. `transmit` below calls it at send time.
     hub.transmit = (from, to, frame) => {
       onSend?.(from.id, to, frame);
       const messages = raftMessages(frame);
@@ -386,6 +393,7 @@ export class RaftHarness implements AsyncDisposable {
   }
 }
 
+/** Returns the Raft messages in a peer frame, if any. ts/proto/peer-frames.ts describes the frame's layout. */
 function raftMessages(frame: Uint8Array): readonly Message[] {
   if (frame[12] !== PEER_FRAME.raft) return [];
   const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);

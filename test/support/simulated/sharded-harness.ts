@@ -1,4 +1,5 @@
-// The harness of the multi-shard scenarios: production nodes and clients, in virtual time.
+// The harness of the multi-shard scenarios: production nodes and clients, in virtual time. A shard is a key range with
+// its own Raft group. The placement controller, like TiKV's PD, decides which nodes hold its replicas.
 //
 // The scenarios derive from the sharding lab of MIT 6.824, in which whole groups of three servers join and leave. Here
 // single nodes do: a node joins and then receives replicas, or leaves after its replicas have moved to other nodes.
@@ -157,10 +158,12 @@ export class ShardedHarness implements AsyncDisposable {
     return this.#client;
   }
 
+  /** The default client, with keys and values as strings. */
   get textKv(): Store {
     return this.client.as('utf8', 'utf8');
   }
 
+  /** The administration API of the default client. */
   get cluster(): Client['cluster'] {
     return this.client.cluster;
   }
@@ -198,7 +201,10 @@ export class ShardedHarness implements AsyncDisposable {
 
   // ---- shards
 
-  /** Returns the shard configuration with the number `at`, or the current one. */
+  /**
+   * Returns the layout of all shards: their key ranges and nodes. Layouts are numbered, and `at` selects an earlier
+   * one.
+   */
   fetchShards(at?: number): Promise<Configuration> {
     return this.runUntilDone(this.cluster.shards({ at }));
   }

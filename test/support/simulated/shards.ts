@@ -51,7 +51,10 @@ export function pauseApply(sim: Simulation, nodeId: number, groupId: number): ()
   };
 }
 
-/** Sends a placement request to a node, and returns the resulting configuration. Throws if the response is an error. */
+/**
+ * Sends a placement request, such as a shard split or move, to a node, and returns the resulting layout of all shards.
+ * Throws if the response is an error.
+ */
 export async function requestPlacement(
   sim: Simulation,
   nodeId: number,

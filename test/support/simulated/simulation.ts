@@ -82,6 +82,7 @@ export class Simulation extends Cluster {
 export class FrameClient implements Requester {
   alive = true;
   readonly responses = new Map<number, DecodedResponse>();
+  /** The kinds of the frames that a node sent on its own initiative, with request id 0. */
   readonly unsolicitedFrameKinds: number[] = [];
   readonly #simulation: Simulation;
   #nextRequestId = 1;
@@ -92,6 +93,7 @@ export class FrameClient implements Requester {
 
   reply(frame: Uint8Array): void {
     this.#simulation.recordInTrace('answer', frame);
+    // The frame header has the kind at byte 0 and the request id at byte 8.
     const requestId = new DataView(frame.buffer, frame.byteOffset).getUint32(8, true);
     const response = decodeResponse(frame);
     if (requestId === 0) this.unsolicitedFrameKinds.push(frame[0] ?? 0);

@@ -59,6 +59,10 @@ export class Histogram {
   }
 }
 
+/**
+ * Keeps the top `SUB_BUCKET_BITS + 1` bits of `value`. Large values need arithmetic, because bit operations use 32
+ * bits.
+ */
 function bucketIndex(value: number): number {
   const bits = value < TWO_POW_32 ? 32 - Math.clz32(value) : 64 - Math.clz32(value / TWO_POW_32);
   const shift = Math.max(0, bits - SUB_BUCKET_BITS - 1);

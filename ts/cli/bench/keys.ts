@@ -5,8 +5,9 @@ const ASCII_ZERO = 0x30;
 const ZIPF_THETA = 0.99;
 
 /**
- * Zipf-distributed ranks in [0, count): rank 0 is the most frequent. YCSB's generator.
- * Source: Gray et al., Quickly Generating Billion-Record Synthetic Databases, SIGMOD 1994.
+ * Returns a generator of Zipf-distributed ranks in [0, count), where rank 0 is the most frequent. This is YCSB's
+ * algorithm, and the variables are named as in its source: Gray et al., Quickly Generating Billion-Record Synthetic
+ * Databases, SIGMOD 1994.
  */
 function zipf(count: number, random: () => number): () => number {
   let zeta = 0;
@@ -38,8 +39,8 @@ export function keyIndexGenerator(distribution: Distribution, count: number, ran
 const SPREAD_PREFIXES = '0123456789abcdefghijklmnopqrstuvwxyz';
 
 /**
- * Returns the index as a zero-padded decimal key of exactly `bytes` bytes, so keys sort in index order. With `spread`,
- * the first character is replaced by one of `SPREAD_PREFIXES`.
+ * Returns the index as a zero-padded decimal key of exactly `keyLength` bytes, so keys sort in index order. With
+ * `spread`, the first character is replaced by one of `SPREAD_PREFIXES`.
  */
 export function keyAt(index: number, bytes: number, spread = false): string {
   const key = String(index).padStart(bytes, '0');

@@ -1,4 +1,5 @@
-// The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread.
+// The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread. The content of
+// the messages is ignored. The first message is not a tick: it signals that this thread is ready.
 import { parentPort, workerData } from 'node:worker_threads';
 import { CELL, type PacerWorkerData } from './pacer.js';
 

@@ -3,7 +3,7 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 
-/** The data passed to the worker thread. `cells` is shared memory, indexed by `CELL`. */
+/** The data passed to the worker thread. `sharedFlags` is shared memory, indexed by `FLAG_INDEX`. */
 export interface PacerWorkerData {
   readonly cells: Int32Array;
   readonly intervalMs: number;

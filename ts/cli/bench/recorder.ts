@@ -20,6 +20,7 @@ export interface OperationSummary {
   readonly latency: LatencySummary | null;
 }
 
+/** Converts nanoseconds to microseconds, rounded to two decimals. */
 const toMicros = (ns: number): number => Math.round(ns / 10) / 100;
 
 function summarize(histogram: Histogram): LatencySummary | null {

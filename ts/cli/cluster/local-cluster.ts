@@ -1,4 +1,5 @@
-// Runs a local development cluster: starts one process per node, supervises them, and stops them together.
+// Runs a local development cluster: starts one process per node, supervises them, and stops them together. A new store
+// has one shard (a key range with its own Raft group), and is split into more on request.
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
@@ -38,7 +39,7 @@ type StopReason = { readonly signal: string } | { readonly startupExitCode: Exit
 export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<ExitCode> {
   const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
   const printLine = (text: string): void => log.write(`${text}\n`);
-  let requestStop: (requestStop: StopReason) => void = () => undefined;
+  let requestStop: (reason: StopReason) => void = () => undefined;
   const stopRequested = new Promise<StopReason>((resolve) => {
     requestStop = resolve;
   });
@@ -66,6 +67,7 @@ export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<Exi
       allServing.then(() => waitForLeader(resolveToken({}, io), plans, printLine, cancellation.signal)),
       stopRequested,
     ]);
+    // Each race yields a number, unless a stop was requested first.
     if (typeof leader === 'number') {
       savePorts(plan.dataDir, plans);
       const shards =
@@ -201,7 +203,7 @@ async function queryLeader(endpoints: readonly string[], token: string | undefin
       await client.close({ timeoutMs: 1 });
     }
   } catch (error) {
-    // The nodes are still starting.
+    // The nodes are still starting, so the caller should try again. Authentication errors are permanent.
     if (EraftError.is(error) && error.code !== 'ERAFT_UNAUTHENTICATED' && error.code !== 'ERAFT_FORBIDDEN') return null;
     throw error;
   }

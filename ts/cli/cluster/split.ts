@@ -1,7 +1,8 @@
-// Splits the store of a local cluster into shards.
+// Splits the store of a local cluster into shards. A shard is a key range that is served by its own Raft group.
 import { Client } from '../../client/client.js';
 
 const TIMEOUT_MS = 60_000;
+/** The number of characters in 0-9 and a-z. */
 const RADIX = 36;
 
 /**

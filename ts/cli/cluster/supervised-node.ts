@@ -11,14 +11,17 @@ const BACKOFF_MS_MIN = 500;
 const BACKOFF_MS_MAX = 15_000;
 /** The backoff is reset for a process that ran for at least this long. */
 const BACKOFF_RESET_MS = 30_000;
+/** Longer than the node's own shutdown deadline (`STOP_TIMEOUT_MS` in serve/node-process.ts). */
 const KILL_AFTER_MS = 35_000;
 
+/** The command-line settings of one node. */
 export interface NodePlan {
   readonly id: number;
   readonly dataDir: string;
   readonly clientPort: number;
   readonly peerPort: number;
   readonly redisPort: number | undefined;
+  /** The value of `--peers`: all nodes, as `id=host:port,…`. */
   readonly peers: string;
   readonly logLevel: string;
 }

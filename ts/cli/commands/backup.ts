@@ -1,5 +1,5 @@
 // `eraft snapshot` makes the nodes take a Raft snapshot and compact their logs. `eraft backup` downloads a copy of all
-// data.
+// data, which consists of one snapshot for each Raft group.
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
@@ -34,7 +34,7 @@ interface BackupFlags extends ClientFlags {
   readonly force?: boolean;
 }
 
-/** The maximum number of attempts at a backup that keeps being interrupted. */
+/** The maximum number of download attempts when the transfer is interrupted. */
 const ATTEMPTS_MAX = 5;
 
 async function backup(destination: string, flags: BackupFlags, io: Io): Promise<ExitCode> {
@@ -83,7 +83,8 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
       return;
     } catch (error) {
       if (!EraftError.is(error) || !error.retryable || attempt === ATTEMPTS_MAX) throw error;
-      // Do not retry if no data arrived: the client has already waited for its full timeout.
+      // If no data arrived, the client has already waited for its full timeout, so do not retry. The exception is
+      // ERAFT_SNAPSHOT_LOST: the node discarded the snapshot, and a new attempt creates another one.
       if (!receivedData && error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
       io.stderr.write(`eraft: the backup was interrupted and is restarting: ${error.message}\n`);
     }

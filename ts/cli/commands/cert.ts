@@ -52,6 +52,11 @@ function clientCertificateRequest(name: string): CertificateRequest {
   );
 }
 
+/**
+ * Issues the certificates and writes them to `flags.dir`.
+ *
+ * @param createCa - If true, a new CA is created first. If false, the CA in the directory is used.
+ */
 async function createCertificates(
   requests: readonly CertificateRequest[],
   createCa: boolean,
@@ -155,7 +160,7 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
       run(() =>
         createCertificates(
           hosts.map((host, i) => nodeCertificateRequest(i + 1, [host])),
-          true,
+          /* createCa */ true,
           flags,
           io,
         ),
@@ -169,7 +174,7 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
       run(() =>
         createCertificates(
           [nodeCertificateRequest(parseInteger('the node id', id, 1, UINT32_MAX), hosts)],
-          false,
+          /* createCa */ false,
           flags,
           io,
         ),
@@ -179,6 +184,6 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
     .argument('<name>', 'the name of the user that the client authenticates as')
     .option('--force', 'overwrite an existing certificate')
     .action((name: string, flags: CertFlags) =>
-      run(() => createCertificates([clientCertificateRequest(name)], false, flags, io)),
+      run(() => createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io)),
     );
 }

@@ -28,6 +28,7 @@ export interface ClientFlags {
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
+/** Adds the connection flags to `command` and returns it. `timeoutMs` is only shown in the help text. */
 export function withClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS): Command {
   return command
     .option(

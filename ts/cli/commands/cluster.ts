@@ -66,6 +66,10 @@ function parsePortBase(name: string, value: string): number {
  */
 type SettingParser = (value: string, io: Io) => (client: Client) => Promise<string>;
 
+/**
+ * Returns the parser for a split limit: the size or load above which a shard (a key range with its own Raft group)
+ * splits automatically. The value `off` removes the limit.
+ */
 function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advice: string): SettingParser {
   const parseLimit = (value: string): number => {
     try {
@@ -96,7 +100,7 @@ const SETTINGS = {
         io.stderr,
         'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
       );
-      return formatConfiguration(configuration, true);
+      return formatConfiguration(configuration, /* isCurrent */ true);
     };
   },
   'split-size': splitLimitSetting('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),

@@ -86,7 +86,7 @@ function fishScript(completions: readonly CommandCompletion[]): string {
   return `# eraft completion for fish: eraft completion fish > ~/.config/fish/completions/eraft.fish\n${lines.join('\n')}\n`;
 }
 
-const SHELLS = { bashScript, zshScript, fishScript } as const;
+const SHELLS = { bash: bashScript, zsh: zshScript, fish: fishScript } as const;
 
 async function completion(program: Command, shell: keyof typeof SHELLS, io: Io): Promise<ExitCode> {
   await write(io.stdout, SHELLS[shell](listCompletions(program)));

@@ -21,6 +21,7 @@ import {
 } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
+/** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
 const DISCOVERED_NODES_MAX = 256;
 
 interface DoctorFlags extends ClientFlags {
@@ -64,6 +65,10 @@ function parseErrorBody(body: string): { readonly code?: ErrorCode; readonly mes
   return message === undefined ? {} : { code: 'ERAFT_TLS', message };
 }
 
+/**
+ * Probes the given endpoints, then the other addresses that their statuses list, and diagnoses the merged status. An
+ * empty cluster id means that a node does not know its cluster yet.
+ */
 async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOptions): Promise<Diagnosis> {
   const { diagnose, EMPTY_STATUS } = await import('../../doctor/diagnose.js');
   const probeAll = (addresses: readonly string[]) =>

@@ -1,4 +1,8 @@
 // `eraft inspect`: shows and verifies the contents of a snapshot, a backup, a log or a data directory. It is read-only.
+//
+// A backup holds one snapshot for each Raft group, and each group serves one shard (a key range). In the output, the
+// directory id is the random id of a node's data directory, and the bootstrap id is a hash of the cluster's name and
+// initial node ids. The feature level is the version of replicated behaviour that all nodes support.
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
@@ -24,8 +28,8 @@ function formatFields(fields: readonly Field[], indent = ''): string {
 }
 
 /**
- * Formats a hex-encoded configuration as `node id=directory id` pairs. A `-` means that no directory id is recorded
- * yet.
+ * Formats the members of a hex-encoded Raft configuration as `node id=directory id` pairs. A `-` means that no
+ * directory id is recorded yet.
  */
 function formatMembers(conf: string): string {
   if (conf === '') return 'not recorded';
@@ -40,7 +44,10 @@ function formatFeatureLevel(conf: string): string {
   return conf === '' ? 'not recorded' : String(decodeGroupConf(Buffer.from(conf, 'hex')).level.number);
 }
 
-/** Sums the snapshots of a backup. The shard and key counts exclude a group that holds only cluster metadata. */
+/**
+ * Sums the snapshots of a backup. `count` is the number of shards. It and `keys` exclude the `system` group, which
+ * holds only cluster metadata.
+ */
 export function backupTotals(
   shards: readonly InspectedSnapshot[],
 ): Record<'count' | 'keys' | 'bytes' | 'revision', number> {

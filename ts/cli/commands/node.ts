@@ -1,4 +1,5 @@
-// `eraft node`: lists and changes the members of the cluster.
+// `eraft node`: lists and changes the members of the cluster. Roles and leadership refer to the meta group, the Raft
+// group that stores the cluster's metadata.
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { NodeInfo } from '../../client/admin/cluster.js';
@@ -28,6 +29,10 @@ function evenVotersWarning(voters: number): string {
   return `eraft: a cluster with ${voters} voters ${tolerance}; add a node${voters > 2 ? ' or remove one' : ''}\n`;
 }
 
+/**
+ * Formats the nodes, marking the leader with `*`. `uid` is the id of a node's data directory, or null if it never
+ * started.
+ */
 function nodeTable(nodes: readonly NodeInfo[]): string {
   const rows = [['id', 'role', 'connected', 'client address', 'peer address']];
   for (const { id, role, connected, address, peerAddress, leader, uid } of nodes) {
@@ -45,7 +50,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
    * Validates the arguments of a subcommand before any connection is made. `execute` runs the subcommand, and `warning`
    * returns extra text for stderr, given the resulting number of voters.
    */
-  type ArgumentParser = (...argument: string[]) => {
+  type ArgumentParser = (...args: string[]) => {
     readonly execute: (client: Client) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };

@@ -17,6 +17,10 @@ interface RecoverFlags {
   readonly json?: boolean;
 }
 
+/**
+ * Describes the surviving node's data directory. Shards (key ranges, each with its own Raft log) are listed if there
+ * are several.
+ */
 function formatSurvivor(dir: string, survivor: Survivor): string {
   const others = survivor.peers.map(
     ({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`,
@@ -101,9 +105,6 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('-y, --yes', 'do not prompt for confirmation')
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
-    .addHelpText(
-      'after',
-      '\nBefore you run this, read about recovering from the loss of a quorum in docs/operations.md.',
-    )
+    .addHelpText('after', '\nBefore you run this, read "The majority is lost permanently" in docs/operations.md.')
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

@@ -23,6 +23,7 @@ interface RestoreTarget {
   readonly dataDir: string;
   readonly id: number;
   readonly nodeIds: readonly number[];
+  /** A hash of the cluster's name and its initial node ids. It must match the one that `eraft serve` computes. */
   readonly bootstrapId: string;
 }
 
@@ -74,7 +75,8 @@ async function verifyBackup(file: string): Promise<readonly InspectedSnapshot[]>
 }
 
 /**
- * Returns the lowest supported feature level that is at least the backup's level, on which its data may depend.
+ * Chooses the feature level (the version of replicated behaviour) of the new cluster. The data may depend on the
+ * backup's level, so this is the lowest supported level that is not below it.
  *
  * @throws EraftError ERAFT_VERSION if this version supports no such level.
  */

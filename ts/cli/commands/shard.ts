@@ -1,4 +1,8 @@
-// `eraft shard`: shows and changes the placement of shards.
+// `eraft shard`: shows and changes the placement of shards. A shard is a key range that is served by its own Raft
+// group.
+//
+// The cluster places shards automatically, unless an operator has pinned one to specific nodes. A `Configuration` is a
+// numbered version of the list of shards and their nodes; it is not a Raft configuration.
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
@@ -20,7 +24,7 @@ interface ShardFlags extends ClientFlags {
 
 const parseId = (name: string, argument: string): number => parseInteger(name, argument, 1, UINT32_MAX);
 
-/** Returns a warning if a placement override puts the shard on fewer than three nodes. */
+/** Returns a warning if an operator has pinned the shard to fewer than three nodes. */
 function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
   if (!pinned || nodes.length > 2) return [];
   return [
@@ -35,6 +39,7 @@ async function assertEnoughReplicas(client: Client, id: number, targetNodes: rea
   throw new UsageError(warning, reason, 'specify three nodes, or add --force to accept the risk');
 }
 
+/** @param isCurrent - False for a past configuration, which has no leader or size information. */
 export function formatConfiguration(configuration: Configuration, isCurrent: boolean): string {
   const { number, shards } = configurationJson(configuration);
   const count = shards.length === 1 ? '1 shard' : `${shards.length} shards`;
@@ -44,7 +49,7 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
 export function addShardCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const shard = program.command('shard').description('list and split shards, and control their placement');
   /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
-  type ArgumentParser = (flags: ShardFlags, argument: readonly string[]) => (client: Client) => Promise<Configuration>;
+  type ArgumentParser = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
   const addSubcommand = (
     usage: string,
     description: string,

@@ -1,4 +1,7 @@
 // `eraft status`: prints the status of all nodes as a table or as JSON.
+//
+// Each shard (key range) has its own Raft group. The role, term and indexes in the node table are those of the meta
+// group, the Raft group that stores the cluster's metadata. `shards` is absent from a status until the first split.
 
 import type { Command } from 'commander';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
@@ -27,7 +30,9 @@ interface StatusFlags extends ClientFlags {
 }
 
 const COLUMNS = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied', 'log', 'store'];
-/** Extra columns for a cluster that has several shards. */
+/**
+ * Extra columns for a cluster that has several shards: how many replicas the node has, leads, and has yet to catch up.
+ */
 const SHARD_COLUMNS = ['shards', 'leads', 'behind'];
 
 function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] {
@@ -113,7 +118,10 @@ function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: Cluster
   );
 }
 
-/** Lists the nodes that prevent the feature level from being raised. */
+/**
+ * Lists the nodes that prevent the feature level from being raised. The feature level is the version of replicated
+ * behaviour that all nodes support.
+ */
 function featureLevelWarnings({ featureLevel = 0, nodes }: ClusterStatus): string[] {
   const highestLevel = Math.max(...nodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
   const outdated = nodes.filter(({ featureLevelMax = 0 }) => featureLevelMax < highestLevel);
@@ -140,12 +148,13 @@ function shardLines({ shards = [], shardCount = 0, nodes }: ClusterStatus): stri
     ...(leaderless.length > 0 ? [`${leaderless.length} without a leader`] : []),
     ...(unavailable.length > 0 ? [`${unavailable.length} UNAVAILABLE`] : []),
   ].join(', ');
-  if (shardCount <= SHARDS_SHOWN_MAX) return ['', counts, ...formatShardTable(shards, true, unreachable)];
+  if (shardCount <= SHARDS_SHOWN_MAX)
+    return ['', counts, ...formatShardTable(shards, /* isCurrent */ true, unreachable)];
   const notable = [...new Set([...unavailable, ...leaderless, ...moving])].slice(0, SHARDS_SHOWN_MAX);
   return [
     '',
     `${counts}; eraft shard list shows all`,
-    ...(notable.length > 0 ? formatShardTable(notable, true, unreachable) : []),
+    ...(notable.length > 0 ? formatShardTable(notable, /* isCurrent */ true, unreachable) : []),
   ];
 }
 

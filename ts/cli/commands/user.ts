@@ -6,6 +6,7 @@ import { EXIT, UsageError } from '../exit.js';
 import { formatTable, type Io, write } from '../io.js';
 import { type ClientFlags, parseInteger, withClient, withClientFlags } from './client-options.js';
 
+/** For each per-user limit, its flag and the description of its unit. */
 const QUOTA_FLAGS = {
   requestsPerSecond: ['--requests-per-second', 'keys read or written per second'],
   bytesPerSecond: ['--bytes-per-second', 'request and response bytes per second'],
@@ -69,6 +70,10 @@ function parsePermissions(flags: UserFlags): Rights {
   return { read, write, monitor, admin, certificate, limits: Object.fromEntries(limits) };
 }
 
+/**
+ * Parses the lifetime of the new token (`--expires`) and the remaining lifetime of the user's other tokens
+ * (`--retire`).
+ */
 function parseTokenTimes({ expires, retire }: UserFlags): TokenTimes {
   const parseDuration = (flag: string, text: string | undefined, min: number): number | undefined => {
     if (text === undefined) return undefined;

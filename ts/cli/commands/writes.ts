@@ -108,6 +108,7 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
   return EXIT.notFound;
 }
 
+/** @param hasValue - True if the command takes a value, which can then also be read from a file. */
 function withWriteFlags(command: Command, hasValue: boolean): Command {
   withClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;

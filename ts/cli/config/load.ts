@@ -137,7 +137,7 @@ function firstLineOfError(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? '';
 }
 
-/** Valid `ERAFT_*` variables that are not options of `eraft serve`. */
+/** Valid `ERAFT_*` variables that are not in `OPTIONS`. The last two are used by eraft's tests. */
 const NON_SERVE_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',

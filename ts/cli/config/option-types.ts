@@ -11,7 +11,10 @@ export interface OptionType {
   readonly placeholder: string;
   /** If set, the flag may be repeated, and its values are joined with commas. */
   readonly repeatable?: true;
-  /** @throws Error with a message that describes the expected format and reads as a predicate: "must be a path". */
+  /**
+   * @throws Error if the value is invalid. The message completes a sentence that starts with "it", as in "must be a
+   *   path".
+   */
   parse(value: unknown): OptionValue;
   format(value: OptionValue): string;
 }

@@ -26,6 +26,7 @@ export interface ServeConfig {
   readonly dataDir: string;
   readonly mustExist: boolean;
   readonly peers: Peers;
+  /** The addresses of a running cluster that this node asks to join, separated by commas. */
   readonly join: string | undefined;
   readonly auth: boolean;
   readonly rootToken: string | undefined;
@@ -43,9 +44,10 @@ export interface ServeConfig {
   readonly logFormat: string;
   readonly logRepeatsMax: number;
   readonly storage: StorageTuning;
-  /** If undefined, the default depends on the CPUs that are available. */
+  /** How long threads busy-poll before they sleep. If undefined, the default depends on the CPUs that are available. */
   readonly pollMicros: number | undefined;
   readonly limits: NodeLimits;
+  /** The library that serves HTTP and WebSocket. */
   readonly server: BackendChoice;
   readonly serverLimits: ServerLimits;
 }
@@ -143,6 +145,10 @@ function tlsOptionsFrom(settings: Settings): TlsOptions | undefined {
   return values.some(Boolean) ? ({ ca, cert, key, optional, requireClientCert } as TlsOptions) : undefined;
 }
 
+/**
+ * Checks the TLS options, that no address is exposed to the network unprotected, and that clients can be given an
+ * address.
+ */
 function checkListeners(
   { listen, peerListen, advertise, tls }: ServeConfig,
   settingValue: (name: string) => OptionValue | undefined,

@@ -31,6 +31,7 @@ const STOP_TIMEOUT_MS = 30_000;
  * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
  * fix.
  *
+ * @param supervisorPipe - Standard input, if `eraft cluster` started this process. Otherwise undefined.
  * @returns The exit code.
  * @throws EraftError if the node cannot start.
  */
@@ -66,6 +67,7 @@ export async function runNode(
     pid: process.pid,
   });
   if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
+  // A string is the reason for a stop request. Anything else is the error with which the node failed.
   const stopCause = await Promise.race([stop, failed]).then((cause) =>
     typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stop : cause,
   );
@@ -153,6 +155,7 @@ function resolvePollMicros({ pollMicros }: ServeConfig): number {
   return pollMicros ?? (loadOsScheduler().hasSpareCpus() ? SERVE_POLL_MICROS : 0);
 }
 
+/** Returns the function that `KvNode.open` calls to ask a running cluster to add this node. */
 function createJoinCallback(
   endpoints: string,
   token: string | undefined,

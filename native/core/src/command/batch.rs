@@ -1,5 +1,7 @@
-//! Parses and validates a `CommandBatch`: first its FlatBuffers structure, then every rule of
-//! `proto/command.fbs`.
+//! Parses and validates a `CommandBatch`, the write commands that one client sends to one shard
+//! together. It checks first the FlatBuffers structure, and then every rule of `proto/command.fbs`,
+//! which also explains the fields. A *session* numbers a client's batches, so that a retried batch
+//! is applied only once.
 
 use super::error::malformed;
 use super::header::{
@@ -26,18 +28,21 @@ pub struct BatchSummary {
 /// A validated batch that borrows from its encoded bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchView<'a> {
+    /// The session id, or zero for a batch that is not deduplicated.
     pub session: u64,
     pub sequence: u64,
+    /// The client has received the results of the session's batches up to this sequence number.
     pub acknowledged: u64,
     /// The secret of the batch's session, or of the session that it registers.
     pub secret: u64,
     /// The number of commands, excluding sub-commands.
     pub count: u32,
-    /// True if the results can be derived from the first revision. This holds for a register
-    /// command, and for puts and deletes without `flag::PREVIOUS`.
+    /// True if the results can be derived from the revision of the first command, and so need not
+    /// be encoded or stored. This holds for a register command, and for puts and deletes without
+    /// `flag::PREVIOUS`.
     pub is_plain: bool,
     pub register: bool,
-    /// True if the batch addresses system keys.
+    /// True if the batch addresses system keys (cluster metadata) instead of client keys.
     pub system: bool,
     /// True if the keys may belong to other shards.
     pub cross_shard: bool,
@@ -69,6 +74,7 @@ pub struct Command<'a> {
     pub parts: u16,
     pub key: &'a [u8],
     pub value: &'a [u8],
+    /// An argument whose meaning depends on `kind`, such as a TTL, an increment or a limit.
     pub number: i64,
 }
 

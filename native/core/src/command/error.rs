@@ -16,8 +16,8 @@ pub enum BatchError {
         "the request is too large ({bytes} bytes, {commands} commands); split it into smaller requests"
     )]
     TooLarge { bytes: usize, commands: usize },
-    #[error("malformed: {what}")]
-    Malformed { what: &'static str },
+    #[error("malformed: {reason}")]
+    Malformed { reason: &'static str },
 }
 
 impl BatchError {
@@ -33,6 +33,6 @@ impl BatchError {
     }
 }
 
-pub(super) fn malformed<T>(what: &'static str) -> Result<T, BatchError> {
-    Err(BatchError::Malformed { what })
+pub(super) fn malformed<T>(reason: &'static str) -> Result<T, BatchError> {
+    Err(BatchError::Malformed { reason })
 }

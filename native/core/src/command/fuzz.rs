@@ -1,6 +1,7 @@
-//! Fuzz targets for client requests, and for the log records that carry them.
+//! Fuzz targets for client requests, and for the Raft log records that carry them. Each target
+//! returns true if it accepted its input.
 //!
-//! Reaches: batch.rs header.rs payload.rs requests.rs split.rs record.rs
+//! They cover the parsers in batch.rs, header.rs, payload.rs, requests.rs, split.rs and record.rs.
 
 use flatbuffers::{FlatBufferBuilder, WIPOffset};
 
@@ -175,7 +176,7 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["n"]),
         &list(&["incr", "n"]),
     ]); // two ACL scopes, then the command
-    // The lock id of the prepare command below, which has revision 119.
+    // The `LockId` of the prepare command below: participant 1, coordinator 1, revision 119.
     let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
     let txn_payload = &[
         lock_id,

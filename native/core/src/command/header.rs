@@ -1,4 +1,6 @@
 //! Validates a `CommandHeader`: which fields each kind of command uses, and their bounds.
+//! `proto/command.fbs` describes the commands, and what the general-purpose `number` field means
+//! for each.
 
 use super::error::malformed;
 use super::limits::{BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -72,7 +74,8 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Validates a top-level command, and prepares `parts` for its sub-commands.
+/// Validates a top-level command, and initializes `sub_commands` for the sub-commands that follow
+/// it.
 pub(super) fn check_command(
     header: &Header,
     parts: &mut SubCommandState,

@@ -1,4 +1,5 @@
-//! The payload of a commands record: the client batches that the leader collected in one turn.
+//! The payload of a Raft log entry with client commands (a *commands record*). It holds all client
+//! batches that the leader collected in one event-loop iteration.
 //!
 //! ```text
 //! 0        4      8

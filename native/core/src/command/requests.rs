@@ -1,4 +1,5 @@
-//! Parses and validates read requests: `ReadBatch`, `ScanRequest` and `ChangeRequest`.
+//! Parses and validates read requests: `ReadBatch`, `ScanRequest` and `ChangeRequest` (a poll of a
+//! watch). `proto/command.fbs` describes their fields.
 
 use super::BatchError;
 use super::error::malformed;
@@ -6,13 +7,18 @@ use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_P
 use super::root::verify_root;
 use crate::generated::command::eraft::command as fbs;
 
+/// The flag that omits values from the response.
 const NO_VALUES: u8 = 1;
+/// The default consistency level. Level 1 is a stale read.
 const LINEARIZABLE: u8 = 0;
+/// The flag that sets `ReadRequest::wants_absence_tokens`.
 const ABSENCE_TOKENS: u8 = 2;
-/// The flag that requires all keys to come from one point in time, even in a stale read. A locked
-/// key fails such a read, because its value may lag behind the others.
+/// The flag that requires all keys to come from one point in time, even in a stale read. Such a
+/// read fails if a cross-shard transaction has locked one of its keys, because that value may lag
+/// behind the others.
 const POINT_IN_TIME: u8 = 4;
-/// The consistency level that reads from a cross-shard snapshot. It is the highest valid value.
+/// The consistency level that reads from a pinned point-in-time view of several shards, whose id is
+/// in `min_revision`. It is the highest valid level.
 const CROSS_SHARD_SNAPSHOT: u8 = 2;
 
 /// A validated batch of point reads.
@@ -20,13 +26,14 @@ const CROSS_SHARD_SNAPSHOT: u8 = 2;
 pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
-    /// The read must see every write up to this revision.
+    /// The read must see every write up to this revision. `u64::MAX` means all writes.
     pub required_revision: u64,
-    /// If true, each absent key gets an absence token in place of a revision.
+    /// If true, each absent key gets a token in place of a revision. Equal tokens in two reads show
+    /// that the key was not written in between.
     pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
     pub cross_shard_snapshot_id: Option<u64>,
-    /// True if the request addresses system keys.
+    /// True if the request addresses system keys (cluster metadata) instead of client keys.
     pub system: bool,
     lengths: &'a [[u8; 4]],
     data: &'a [u8],
@@ -70,7 +77,8 @@ pub struct ParsedScan<'a> {
     pub system: bool,
 }
 
-/// A validated request for one page of a group's change log. See `ChangeRequest` in the schema.
+/// A validated request for one page of a group's change log, the stream from which watches are
+/// served. `ChangeRequest` in `proto/command.fbs` describes the fields.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedChangeRequest<'a> {
     pub position: u64,
@@ -186,6 +194,7 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
     if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");
     }
+    // A scan is either linearizable (0) or stale (1).
     if table.consistency() > 1 {
         return malformed("unknown consistency level");
     }

@@ -1,3 +1,4 @@
+//! Verifies the FlatBuffers structure of an untrusted request before any field is read.
 use flatbuffers::{Follow, Verifiable, VerifierOptions};
 
 use super::BatchError;
@@ -25,6 +26,6 @@ pub fn verify_root<'a, T: Follow<'a> + Verifiable + 'a>(
         ignore_missing_null_terminator: false,
     };
     flatbuffers::root_with_opts::<T>(&options, bytes).map_err(|_| BatchError::Malformed {
-        what: error_message,
+        reason: error_message,
     })
 }

@@ -1,10 +1,11 @@
-//! The payload of a split record: the split key, and the id and membership of the child group.
+//! The payload of the Raft log entry that splits a shard: the split key, and the id and membership
+//! of the new (child) group.
 //!
 //! ```text
 //! 0             1      4             8              12              16
 //! | version = 1 | zero | child group | key length   | conf length   | key … | conf … |
 //! ```
-//! Numbers are little-endian. `conf` is the child's initial `ConfState`.
+//! Numbers are little-endian. `conf` is the child's initial membership, an encoded `ConfState`.
 
 use super::limits::KEY_BYTES_MAX;
 use crate::record::CONF_BYTES_MAX;
@@ -16,7 +17,8 @@ const HEADER_BYTES: usize = 16;
 pub struct Split {
     /// The id of the child group. Never zero.
     pub group: u32,
-    /// The child's first key. If it is empty, the child receives all client keys.
+    /// The child's first key. If it is empty, the child receives all client keys, and the parent
+    /// keeps only cluster metadata.
     pub key: Vec<u8>,
     pub conf: Vec<u8>,
 }

@@ -36,7 +36,8 @@ pub enum Cause {
     FilesRemoved,
     /// The operating system returned an error.
     Io(io::ErrorKind),
-    /// A run of committed entries cannot be applied. `index` is the first of the run, not always the faulty one.
+    /// A range of committed entries cannot be applied. `index` is the first entry of the range,
+    /// which is not always the faulty one.
     ApplyFailed { group: u32, index: u64 },
     /// Writing or syncing the log failed.
     LogWriteFailed,

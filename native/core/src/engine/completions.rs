@@ -1,7 +1,8 @@
-//! The completion queues of one JavaScript thread: *results* of executed commands, and *responses*
-//! to tagged asynchronous requests.
+//! The queues through which the engine's threads return data to one JavaScript thread: *results* of
+//! executed log entries, and *responses* to asynchronous requests such as reads. Each request has a
+//! *tag*, a number chosen by the caller, which its response repeats.
 //!
-//! Notifications are coalesced: after one `notify` call, there is no other until `poll` re-arms it.
+//! Notifications are coalesced: after one `notify` call, there is no other until `arm` is called.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,8 +20,8 @@ pub type Notify = Box<dyn Fn() + Send + Sync>;
 /// 0       8      16        20      24      28
 /// | index | term | batches | bytes | group | zero | results of each batch …
 /// ```
-/// `bytes` is the length after the header. The store writes the first 24 bytes, and `take_results`
-/// adds the group.
+/// `batches` is the number of client command batches in the entry, and `bytes` is the length after
+/// the header. The store writes the first 24 bytes, and `take_results` adds the group.
 pub const RESULT_HEAD_BYTES: usize = 32;
 const STORE_HEAD_BYTES: usize = 24;
 
@@ -43,8 +44,8 @@ struct ResponseQueue {
     in_flight_bytes: usize,
 }
 
-/// The completion queues of one handle. Their size is bounded; see `has_results_capacity` and
-/// `reserve_response`.
+/// The completion queues of one `EngineHandle`. Their size is bounded; see `has_results_capacity`
+/// and `reserve_response`.
 pub struct CompletionQueues {
     notify: Option<Notify>,
     armed: AtomicBool,
@@ -98,7 +99,8 @@ impl CompletionQueues {
         }
     }
 
-    /// Marks the handle as detached, and wakes the threads that wait for its queues to drain.
+    /// Marks the handle as released: nothing more is queued for it. Wakes the threads that wait for
+    /// its queues to drain.
     pub fn detach(&self) {
         self.detached.store(true, Ordering::SeqCst);
         self.armed.store(false, Ordering::SeqCst);

@@ -29,7 +29,8 @@ use crate::store::{AppliedPosition, Store, StoreError};
 use crate::sys::FileSystem;
 use crate::wal::{Wal, WalError};
 
-/// The engine's view of one group: how far its log is durable, executed and applied.
+/// The engine's view of one Raft group: how far its log is durable, executed (in memory) and
+/// applied (written to RocksDB).
 pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
@@ -52,8 +53,9 @@ pub(crate) struct Group {
 /// waits for the previous one.
 const CONFS_MAX: usize = 16;
 
-/// Derives a group's durable index from WAL sequence numbers. `in_flight` holds (WAL sequence
-/// number, last index) for each submission not yet known to be durable.
+/// Derives a group's durable index from WAL sequence numbers, which number the submissions of all
+/// groups to the shared WAL. `in_flight` holds (WAL sequence number, last index) for each of this
+/// group's submissions that is not yet known to be durable.
 #[derive(Default)]
 struct DurableTracker {
     index: u64,
@@ -83,6 +85,7 @@ impl Group {
         let mut confs = self.confs.lock();
         confs.retain(|(conf_index, _)| *conf_index < index);
         confs.push((index, conf));
+        // Drop the oldest configuration while a newer one is already applied, or there are too many.
         while confs.len() > CONFS_MAX || confs.get(1).is_some_and(|(next, _)| *next <= applied) {
             confs.remove(0);
         }
@@ -97,8 +100,8 @@ impl Group {
             .cloned()
     }
 
-    /// Resets the group to the state of an installed snapshot or a split. `last` is the last index
-    /// that remains in the log.
+    /// Resets the group to the state of an installed snapshot or a split. `last_index` is the last
+    /// index that remains in the log.
     pub fn reset_to_snapshot(
         &self,
         applied: &AppliedPosition,
@@ -146,8 +149,8 @@ impl Group {
     }
 }
 
-/// The completion queues of all handles, for broadcasting wake-ups. Separate from `Core`, because
-/// the WAL needs it before the core exists.
+/// The completion queues of all JavaScript threads, for broadcasting wake-ups. Separate from
+/// `Core`, because the WAL needs it before the core exists.
 #[derive(Default)]
 pub(crate) struct Subscribers(RwLock<Vec<Weak<CompletionQueues>>>);
 
@@ -197,21 +200,26 @@ impl Clock {
     }
 }
 
+/// The state of an open engine, shared by all of its threads.
 pub(crate) struct Core {
     pub options: Options,
     pub dir: PathBuf,
     pub fs: Arc<dyn FileSystem>,
     pub clock: Clock,
     pub identity: Mutex<Identity>,
+    /// The ids of this data directory's recent starts, with which peers detect a rollback.
     pub incarnations: Mutex<Incarnations>,
-    /// The groups that are not yet repaired after a suspected rollback of the data directory.
+    /// The groups that their peers have not yet repaired after a suspected rollback, that is, a
+    /// replacement of the data directory by an older copy.
     pub unrepaired_groups: Mutex<BTreeSet<u32>>,
     pub dir_watch: DirWatch,
-    /// The current size of the reserve file.
+    /// The current size of the reserve file, a ballast file that is deleted when the disk is full.
     pub reserved_bytes: AtomicU64,
-    /// True if the disk has too little space for the reserve file's target size.
+    /// True if the disk has too little space for the reserve file's target size. Reported as a full
+    /// disk.
     pub is_reserve_short: AtomicBool,
     pub groups: RwLock<FxHashMap<u32, Arc<Group>>>,
+    /// The groups that shard splits have created on this node.
     pub split_children: SplitChildren,
     pub subscribers: Arc<Subscribers>,
     pub apply_queue: ApplyQueue,

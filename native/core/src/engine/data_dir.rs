@@ -101,7 +101,8 @@ pub(super) fn create_dir_durably(fs: &dyn FileSystem, dir: &Path) -> Result<(), 
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
         match fs.sync_dir(parent.unwrap_or(Path::new("."))) {
-            // A user may be allowed to create a directory in a parent that it cannot read.
+            // `PermissionDenied` is ignored: a user may be allowed to create a directory in a
+            // parent that the user cannot open for syncing.
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => {
                 return Err(io_error(path, &error));
             }

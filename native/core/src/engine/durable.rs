@@ -7,7 +7,9 @@ use crate::wal::{Wal, WalError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Blocks until the submission is durable. In stepped mode, drives the WAL on the calling thread.
+/// Blocks until the submission is durable. `submitted` is the result of submitting it: its WAL
+/// sequence number, or an error. If `stepped`, the WAL has no thread of its own and is driven on
+/// the calling thread.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn await_durable(

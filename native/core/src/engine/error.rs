@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::cause::Cause;
 
-/// The codes of `ts/base/errors.ts` that native code returns. The discriminants are the wire
-/// numbers; a test checks that both tables agree.
+/// The codes of `ts/base/errors.ts` that native code returns. The discriminants are the wire codes,
+/// the numbers that are sent to JavaScript and to clients. A test checks that both tables agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum ErrorCode {
@@ -63,12 +63,11 @@ impl ErrorCode {
         ErrorCode::DataMissing,
     ];
 
-    /// Returns the code's wire number.
     pub fn wire(self) -> u16 {
         self as u16
     }
 
-    /// Returns the code with this wire number, or `Failed` if the number is unknown.
+    /// Returns the error code with this wire code, or `Failed` if the number is unknown.
     pub fn from_wire(wire: u16) -> ErrorCode {
         ErrorCode::ALL
             .into_iter()

@@ -65,6 +65,7 @@ pub(crate) fn run(core: &Core) {
             reclaimer.scan();
         }
         let in_progress = reclaimer.shrinking.shrink_next_chunk();
+        // On a full disk, free all queued files at once.
         if core.store_full.load(Ordering::Relaxed) {
             reclaimer.shrinking.keep_newest(0);
         }
@@ -120,6 +121,7 @@ impl FileReclaimer {
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };
+            // The scan also removes other users' access to the files that it finds.
             restrict_to_owner(&path, &metadata);
             let is_large = metadata.is_file() && metadata.len() >= LARGE_FILE_BYTES;
             if !is_large

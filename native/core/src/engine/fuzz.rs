@@ -1,4 +1,6 @@
-//! Fuzzers for the data directory's small metadata files, ids and snapshot file names.
+//! Fuzzers for the data directory's small metadata files, ids and snapshot file names. Each returns
+//! true if its input was accepted. Checksums are corrected first, so that mutated input reaches the
+//! decoder.
 //!
 //! Reaches: identity.rs incarnations.rs
 

@@ -13,7 +13,7 @@
 //!   time.
 //! - The bootstrap id is a hash of the cluster name and the initial cluster's node ids. Only nodes
 //!   with the same bootstrap id can form a cluster. It differs from the cluster id, which is random
-//!   and part of the replicated state (`store::Applied`).
+//!   and part of the replicated state (`store::AppliedPosition`).
 //!
 //! SAFETY: a cluster restored from a backup never starts empty.
 //! Claim:   nodes restored from one backup accept no other nodes as initial members, not even
@@ -24,7 +24,8 @@
 //!          each other, which is not enough to bootstrap. Members of the old cluster are rejected
 //!          in the same way.
 //! Assumes: `origin_id` is the random id of a snapshot or of an unsafe recovery; an uninitialized
-//!          node consults enough peers (ts/multiraft/membership/membership.ts).
+//!          node checks its identity with enough peers before it takes part
+//!          (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
 
 use std::fmt;

@@ -19,8 +19,9 @@ pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool,
     has_file(fs, dir, IDENTITY_FILE)
 }
 
-/// Durably records a new incarnation, if incarnations are tracked. This must happen before the node
-/// sends any message.
+/// Durably records a new incarnation (the id of this start, with which peers detect that an older
+/// copy of the directory was put back), if incarnations are tracked. This must happen before the
+/// node sends any message.
 pub(super) fn begin_incarnation(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -30,6 +31,7 @@ pub(super) fn begin_incarnation(
         return Ok(Incarnations::default());
     }
     let mut incarnations = Incarnations::read(fs, dir)?;
+    // The WAL salt uses the same entropy bytes; the rotation derives a different number.
     incarnations.begin(options.entropy_u64(24).rotate_left(16));
     incarnations
         .write(fs, dir)
@@ -92,6 +94,7 @@ fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineE
     Ok(names.iter().any(|entry| entry == name))
 }
 
+/// Returns true if `dir` exists and is not empty.
 fn has_files(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     match fs.list(dir) {
         Ok(names) => Ok(!names.is_empty()),

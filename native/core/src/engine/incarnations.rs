@@ -1,9 +1,9 @@
 //! The incarnations file: this data directory's recent starts, and the node's record of its peers.
 //!
-//! Each start has an id made of a counter and 40 random bits. Nodes exchange these ids and remember
-//! the latest one of each peer. If a directory is replaced by an older copy of itself, its peers
-//! remember an incarnation that the copy does not contain, which shows that it may have lost votes
-//! and entries. ts/multiraft/membership/incarnations.ts handles that case.
+//! An *incarnation* is one start. Its id is made of a counter and 40 random bits. Nodes exchange
+//! these ids and remember the latest one of each peer. If a directory is replaced by an older copy
+//! of itself, its peers remember an incarnation that the copy does not contain, which shows that it
+//! may have lost votes and entries. ts/multiraft/membership/incarnations.ts handles that case.
 //!
 //! ```text
 //! 0       8         12      16              20              24
@@ -32,7 +32,7 @@ const INCARNATIONS_MAX: usize = 1024;
 pub struct Incarnations {
     /// Incarnation ids, oldest first.
     ids: Vec<u64>,
-    /// The multi-Raft layer's opaque record about the other nodes.
+    /// This node's information about the other nodes. TypeScript defines its format.
     pub membership_record: Vec<u8>,
     /// The reason to suspect that this directory was rolled back. Empty if there is none, or once
     /// all groups are repaired.
@@ -110,10 +110,10 @@ impl Incarnations {
         {
             return None;
         }
-        let [count, record, reason_length] =
+        let [count, record_length, reason_length] =
             [u32_at(12)?, u32_at(16)?, u32_at(20)?].map(|n| n as usize);
         let (ids, rest) = body.get(HEADER_BYTES..)?.split_at_checked(count * 8)?;
-        let (record, rest) = rest.split_at_checked(record)?;
+        let (record, rest) = rest.split_at_checked(record_length)?;
         let decode_u64 = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
         (rest.len() == reason_length).then(|| Incarnations {
             ids: ids.chunks_exact(8).map(decode_u64).collect(),

@@ -111,6 +111,8 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let mut largest = 0;
     let verified = reader.verify_all(&mut |(key, value)| {
         let is_valid = Store::is_valid_row(key, value);
+        // The first key byte is the row kind (see store/keys.rs): 3 is client data, and 2
+        // followed by 'h' is the head row of a session.
         match key.first() {
             Some(3) => keys += 1,
             Some(2) if key.get(1) == Some(&b'h') => sessions += 1,

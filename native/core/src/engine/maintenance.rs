@@ -1,11 +1,13 @@
-//! Background maintenance: flushes the store, compacts the log, and manages the reserve file.
+//! Background maintenance: flushes the store, compacts the log, writes the incarnations file (the
+//! record of this directory's starts), and manages the reserve file (ballast that is deleted when
+//! the disk is nearly full).
 //!
 //! SAFETY: the log is never compacted past the store's flushed index (safety rule 5).
 //! Claim:   after a crash at any time, the log contains every entry after the store's applied
 //!          index.
 //! Why:     `compact_logs` uses the minimum of the index that the caller allows and the flushed
 //!          index, which is read from RocksDB's persisted tier.
-//! Assumes: `Store::flushed` never runs ahead of the disk.
+//! Assumes: `Store::flushed_index` never runs ahead of the disk.
 //! Tested:  tests/engine/crash.rs, which crashes between any two steps.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -219,7 +221,8 @@ fn refill_reserve(core: &Core) {
     }
 }
 
-/// Runs the requested maintenance in stepped mode. Returns false if none was requested.
+/// Runs the requested maintenance in stepped mode (the simulator's mode, without threads). Returns
+/// false if none was requested.
 pub(crate) fn step(core: &Core) -> bool {
     let requests = std::mem::take(&mut *core.maintenance.requests.lock());
     let flush = requests.flush || is_flush_retry_due(core);

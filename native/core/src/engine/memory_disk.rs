@@ -98,7 +98,8 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns the membership record that is persisted on the disk.
+/// Returns the membership record (the node's information about its peers) that is persisted on the
+/// disk.
 ///
 /// @throws ERAFT_DATA_MISSING if the disk has no data directory
 pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {

@@ -1,10 +1,12 @@
-//! The storage engine of one data directory: its identity, lock, WAL and store, the background
-//! threads, and the completion queues for JavaScript.
+//! The storage engine of one data directory. It owns the WAL, which holds the Raft logs of all
+//! groups, and the store, which is the RocksDB state machine. It also runs their background
+//! threads. Each JavaScript thread accesses the engine through its own `EngineHandle`.
 //!
 //! Input: `Options`, then WAL submissions, apply requests and reads from any number of handles.
 //! Output: WAL sequence numbers, queued results and responses, and a coalesced notification when
 //! there is something to poll.
-//! Out of scope: commitment and leadership (`ts/raft`, `ts/multiraft`), and N-API (`native/binding`).
+//! Out of scope: commitment and leadership (`ts/raft`, `ts/multiraft`), and N-API
+//! (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
 //! There is one thread each for the WAL, apply, maintenance, snapshots and reclaiming deleted
@@ -12,7 +14,7 @@
 //! *stepped mode*, which the simulator uses, there are no threads and the caller drives all work
 //! through `EngineHandle::step`.
 //!
-//! Start reading at `EngineHandle`, which the native boundary calls.
+//! Start reading at `EngineHandle`, which `native/binding` calls.
 
 mod apply;
 mod bit_rot;
@@ -80,6 +82,7 @@ static NEXT_TOKEN: AtomicU32 = AtomicU32::new(1);
 
 /// An open data directory. It is closed by `close`, or when its last handle is detached.
 pub struct Engine {
+    /// Identifies this engine within the process; see `find`.
     token: u32,
     recovered: Vec<GroupRecovery>,
     /// Every call holds the read lock while it runs. `close` takes the write lock, and so waits for
@@ -138,7 +141,7 @@ impl Engine {
     }
 
     /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
-    /// the directory. Idempotent. Blocks until any running sync, apply batch and flush have
+    /// the directory. Idempotent. Blocks until any running sync, store write and flush have
     /// finished. Submissions that are not yet durable may be lost.
     ///
     /// With `flush`, the store is flushed first, so that the next start has nothing to replay.
@@ -155,7 +158,7 @@ impl Engine {
         };
         ENGINES.lock().remove(&self.token);
         maintenance::finish(&core);
-        // Queued reads hold read snapshots, which keep the store open.
+        // Queued reads hold RocksDB snapshots, which keep the store open.
         core.read_queue.clear();
         core.apply_queue.clear();
         core.snapshots.clear();

@@ -31,10 +31,11 @@ pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
-/// The value of `WalOptions::growth_threshold_bytes` for a store that flushes after every small segment in
-/// order to open quickly. Up to this WAL size, new segments stay small.
+/// If the store is configured to flush very often, so that it opens quickly, new WAL segments stay
+/// small until the WAL exceeds this size.
 const SHORT_LOG_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
-/// The id of the meta group, the only group of a new store.
+/// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
+/// the first split.
 pub const META_GROUP: u32 = 1;
 
 /// The state of one group in the WAL and the store at startup.
@@ -66,8 +67,8 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     data_dir::create_dir_durably(&*fs, &dir)?;
     let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
     dir_swap::complete_dir_swap(&*fs, &dir)?;
-    // Delete the reserve file only in a formatted directory. Elsewhere, a file with that name is
-    // not ours.
+    // The reserve file is ballast: deleting it frees the space that opening needs on a full disk.
+    // Delete it only in a formatted directory. Elsewhere, a file with that name is not ours.
     let is_formatted = has_identity_file(&*fs, &dir)?;
     if is_formatted {
         reserve::release(&*fs, &dir);
@@ -217,6 +218,7 @@ pub(super) fn open_store(
         },
         ..StoreOptions::default()
     };
+    // Identifies the store's owner, so that a store from another data directory is rejected.
     let mut owner = Vec::with_capacity(28);
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());

@@ -12,48 +12,54 @@ pub struct Options {
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
     pub node_id: u32,
-    /// The directory id to use when formatting. Zero derives it from `entropy`.
+    /// The directory id (a random id that distinguishes this data directory from all others) to use
+    /// when formatting. Zero derives it from `entropy`.
     pub uid: u64,
     /// A hash of the cluster name and the initial cluster. `None` accepts the stored value, or
     /// derives one from `entropy` when formatting.
     pub bootstrap_id: Option<[u8; 16]>,
     /// Random bytes, new at each start. They seed generated ids and the WAL salt.
     pub entropy: [u8; 32],
-    /// If true, no threads are started and all work happens in `step`.
+    /// If true, no threads are started and all work happens in `EngineHandle::step`. The simulator
+    /// uses this.
     pub stepped: bool,
     /// The name of an in-memory disk to use instead of the real file system.
     pub memory_disk: Option<String>,
     /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
-    /// Whether to record each start for rollback detection. Needed if the node has peers or may get
-    /// some.
+    /// Whether to record each start, so that peers can detect that the directory was replaced by an
+    /// older copy. Needed if the node has peers or may get some.
     pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, so that peers can repair it. See
     /// `wal::GroupState::damage`.
     pub repair: bool,
+    /// The size of a full WAL file.
     pub segment_bytes: u64,
+    /// The bytes of recent log entries that the WAL keeps in memory.
     pub tail_bytes: usize,
+    /// The size limit of a frame, the WAL's checksummed unit of writing.
     pub frame_bytes_max: usize,
     pub direct_io: bool,
-    /// See `WalOptions::poll`.
+    /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: u64,
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,
     /// Must be at least 1, except in stepped mode.
     pub read_threads: usize,
-    /// The largest apply batch that may be written on the caller's thread. Zero disables inline
-    /// apply.
+    /// The largest batch of executed entries that may be written to RocksDB on the caller's thread.
+    /// Zero leaves all apply work to the apply thread.
     pub inline_bytes_max: usize,
-    /// `submit` rejects records while more WAL bytes than this are unsynced.
+    /// `EngineHandle::submit` rejects log entries while more WAL bytes than this are unsynced.
     pub queue_bytes_max: u64,
-    /// Apply waits while a handle has this many bytes of untaken results.
+    /// Apply waits while a handle has this many bytes of command results that JavaScript has not
+    /// taken yet.
     pub results_bytes_max: usize,
     /// Reads are rejected while a handle has this many bytes of pending or untaken responses.
     pub responses_bytes_max: usize,
     /// The store is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: u64,
-    /// Maximum number of read snapshots that scans may pin at a time.
+    /// Maximum number of RocksDB snapshots that scans may pin at a time.
     pub read_snapshots_max: usize,
     /// An unused read snapshot is released after this time.
     pub read_snapshot_idle_ms: u64,
@@ -74,6 +80,7 @@ impl Options {
         }
     }
 
+    /// Returns the eight bytes of `entropy` at byte `offset`.
     pub(crate) fn entropy_u64(&self, offset: usize) -> u64 {
         u64::from_le_bytes(
             self.entropy[offset..offset + 8]

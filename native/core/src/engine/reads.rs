@@ -1,7 +1,8 @@
 //! The read thread pool, for reads that may wait for the disk: point reads that miss the cache,
-//! scans, log records and snapshot parts.
+//! scans, log entries and parts of snapshot files.
 //!
-//! Requests complete in any order. Each response carries the tag of its request.
+//! Requests complete in any order. Each response carries the tag of its request, an id that the
+//! caller chose.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,14 +18,15 @@ use crate::store::{ReadSnapshot, ReadTier};
 use crate::wal::WalError;
 
 pub(crate) enum ReadRequest {
-    /// A `ReadBatch`, on the same read snapshot as the other batches of its `read` call.
+    /// A `ReadBatch` of point reads, on the same RocksDB snapshot as the other batches of its
+    /// `EngineHandle::read` call.
     Read {
         snapshot: ReadSnapshot,
         batch: Vec<u8>,
     },
     /// A `ScanRequest`.
     Scan { group: u32, request: Vec<u8> },
-    /// A `ChangeRequest`.
+    /// A `ChangeRequest`: one page of the change log, from which watches are served.
     Changes { group: u32, request: Vec<u8> },
     /// A search for expired keys.
     Expired { group: u32 },
@@ -128,7 +130,8 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// Serves the oldest request in stepped mode. Returns false if there is none.
+/// Serves the oldest request in stepped mode (the simulator's mode, without threads). Returns false
+/// if there is none.
 pub(crate) fn step(core: &Core) -> bool {
     let job = core.read_queue.jobs.lock().pop_front();
     let had_job = job.is_some();

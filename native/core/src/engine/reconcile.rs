@@ -1,5 +1,6 @@
 //! Startup reconciliation of the WAL and the store. Completes the snapshot installs, splits and
-//! replica removals that a crash interrupted, before any group is reported to the caller.
+//! replica removals that a crash interrupted, before any group is reported to the caller. A split
+//! moves the upper keys of a *parent* group to a new *child* group.
 //!
 //! SAFETY: a group created by a split is never lost.
 //! Claim:   after opening, the store has state for every group whose log starts after a split.
@@ -32,7 +33,8 @@ use crate::wal::{GroupState, Wal, WalError};
 pub(super) type OpenedWal = (Wal, Vec<GroupState>);
 type AwaitDurable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError> + 'a;
 
-/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks.
+/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks. If `stepped`,
+/// the WAL has no thread and is driven by this call.
 pub(super) fn open_and_reconcile(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -47,6 +49,7 @@ pub(super) fn open_and_reconcile(
                 await_durable(&wal, stepped, submitted)
                     .map_err(|error| reconcile_error(dir, &error))
             };
+            // `|` rather than `||`, because both steps must run.
             finish_removals(fs, dir, (store, &wal), &logs, &wait_durable)?
                 | apply_pending_log_bases(store, &wal, &logs, &wait_durable)?
         };
@@ -68,9 +71,10 @@ pub(super) fn open_and_reconcile(
 
 /// Deletes the logs and snapshot files of removed replicas. Returns true if there were any.
 ///
-/// A group that was created again after its removal has either state in the store or only a vote.
-/// If a tombstoned group has log entries but no state, the entries belong to the removed replica
-/// and have reappeared because of WAL corruption.
+/// Besides unfinished removals, this covers a removed group that has log entries but no state in
+/// the store. Such entries belong to the removed replica, and have reappeared because of WAL
+/// corruption. A replica that was created again after the removal looks different: it has either
+/// state in the store, or a vote and no entries.
 fn finish_removals(
     fs: &dyn FileSystem,
     dir: &Path,

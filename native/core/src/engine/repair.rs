@@ -1,5 +1,5 @@
 //! Makes a corrupt log consistent with the store again, when a data directory is opened for log
-//! repair.
+//! repair: the replica keeps the readable (*salvaged*) entries, and gets the rest from its peers.
 //!
 //! SAFETY: applied entries are never requested again, and never replaced by entries from the
 //! salvaged log.
@@ -11,8 +11,7 @@
 //!          there: an uncommitted entry whose replacement was lost in the corruption. (3) It ends
 //!          at that index, but its last time and revision come from later, lost entries. The node
 //!          must have seen the term of the applied entry, so the hard state is raised to that term.
-//!          A vote in that term is lost; the multi-Raft layer consults its peers before it votes
-//!          again.
+//!          A vote in that term is lost; the replica consults its peers before it votes again.
 //! Assumes: `Wal::rebase`; a replica that is reported as damaged neither votes nor acknowledges
 //!          until it is repaired.
 //! Tested:  tests/engine/repair.rs.
@@ -57,6 +56,7 @@ pub(super) fn rebase_damaged_logs(
                 ..Batch::default()
             }))?;
         }
+        // Keep the log if the store is empty, is behind the start of the log, or agrees with it.
         if flushed == 0 || flushed < log.compacted_index || term_matches && tail_is_consistent {
             continue;
         }

@@ -9,7 +9,7 @@ use crate::wal::Wal;
 /// The bytes of log entries that are read and applied at a time.
 const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Applies the group's entries from its applied index + 1 up to `last`.
+/// Applies the group's entries from its applied index + 1 up to `last_index`.
 ///
 /// @throws ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<(), EngineError> {

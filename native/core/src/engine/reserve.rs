@@ -13,9 +13,9 @@
 //!          therefore kept as large as the unflushed data. When the disk runs low (`is_space_low`),
 //!          the reserve is released for one last flush, and new writes are rejected until it is
 //!          restored. Entries that are already in flight go into an empty memtable.
-//! Limits: another process may take the released space before the flush, and the memtable may
-//! briefly outgrow the reserve.
-//! Tested:  tests/engine/memory_disk.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
+//! Limits:  another process may take the released space before the flush, and the memtable may
+//!          briefly outgrow the reserve.
+//! Tested:  test/cluster/disk.test.ts, which reads while the disk is full.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

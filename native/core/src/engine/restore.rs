@@ -7,7 +7,7 @@
 //!          durable in order: the marker file, the store, and the identity file. A directory with
 //!          the marker but no identity is rejected, and can be restored into again. A directory
 //!          with both is complete, and `open` removes the marker before serving.
-//! Assumes: the store saves the log base together with the restored state (`start_new_history`), so
+//! Assumes: the log's start position is saved with the restored state (`start_new_history`), so
 //!          the log starts after the backup; the directory was empty, which is checked under its
 //!          lock.
 //! Tested:  tests/engine/restore.rs, with a power loss at every file operation.
@@ -38,11 +38,13 @@ pub const RESTORING_FILE: &str = "restoring";
 /// after the backup, and a revision that a client remembers from it (as an ETag or in a condition)
 /// must not match a different value here.
 const REVISIONS_SKIPPED: u64 = 1 << 32;
-/// Half of 2^53, the limit of JavaScript's exact integers.
+/// Half of 2^53, the limit of JavaScript's exact integers. The other half is left for the new
+/// cluster's revisions.
 const NEXT_REVISION_MAX: u64 = 1 << 52;
 
 /// Restores the backup `file` into `options.dir`, which must be missing or empty. The node gets the
-/// ids in `options` and the configuration `conf`. Blocks.
+/// ids in `options` and the Raft configuration `conf`. The backup's shards are merged into the meta
+/// group, the only Raft group of a new cluster. Blocks.
 ///
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
@@ -127,7 +129,7 @@ pub(super) fn check_restorable(
 }
 
 /// Formats `options.dir`, which must be missing or empty, for a node of a new cluster. `populate`
-/// writes the initial state to the store and returns the configuration. The random id `origin`
+/// writes the initial state to the store and returns the configuration. The random `origin_id`
 /// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn create_cluster_dir(
     options: Options,
@@ -161,11 +163,13 @@ pub(super) fn create_cluster_dir(
     identity.write(&*fs, &dir)?;
     remove_restore_marker(&*fs, &dir)?;
     drop(lock);
+    // Open the directory once, which creates its log and checks the result.
     Engine::open(options)?.close(true);
     Ok(())
 }
 
-/// Verifies and loads a whole snapshot, and makes it the state of `group`.
+/// Verifies a whole snapshot, loads it into `staged` (rows that no group uses yet), and makes that
+/// the state of `group`.
 pub(super) fn load_snapshot(
     store: &Store,
     group: u32,

@@ -1,5 +1,6 @@
-//! Finishes splits that the store has applied: starts each child's log after the split entry, and
-//! reports the child to the multi-Raft layer.
+//! Finishes the shard splits that the store has applied. A split moves the upper keys of a *parent*
+//! group to a new *child* group. This module starts the child's log after the split entry, and
+//! reports the child to the TypeScript code that runs the replicas.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,6 +12,7 @@ use super::snapshots::submit_log_base;
 use crate::store::{LogBase, SplitChild};
 use crate::wal::{Batch, HardState, WalError};
 
+/// The groups that splits have created. `count` is their total since the engine was opened.
 #[derive(Default)]
 pub(crate) struct SplitChildren {
     unreported: Mutex<Vec<SplitChild>>,
@@ -24,9 +26,10 @@ impl SplitChildren {
     }
 }
 
-/// Returns true if a split has created a child that has not been reported yet. This includes
-/// children that are still with the store, which exposes a split just before `publish_children`
-/// runs. A caller that has seen the parent's shortened range therefore always learns of the child.
+/// Returns true if a split has created a child that has not been reported yet. The store makes a
+/// split visible just before `publish_children` runs, so children that are still queued in the
+/// store count too. A caller that has seen the parent's shortened range therefore always learns of
+/// the child.
 pub(super) fn has_unreported_child(core: &Core) -> bool {
     let unreported = core.split_children.unreported.lock();
     !unreported.is_empty() || core.store.has_split_children()
@@ -36,8 +39,9 @@ pub(super) fn has_unreported_child(core: &Core) -> bool {
 /// write and before advancing the parent's applied index, so that a thread that sees that index
 /// also finds the child.
 ///
-/// The child's log base may become durable later. This is safe because later submissions for the
-/// child are ordered after it, and the store keeps a copy of the base for crash recovery.
+/// The child's log base (the position after which its log starts) may become durable later. This is
+/// safe because later WAL writes for the child are ordered after it, and the store keeps a copy of
+/// the base for crash recovery.
 pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
     // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
     // store or in this list.

@@ -34,9 +34,10 @@ use crate::store::{AppliedPosition, KeyRange, StagedState, Store};
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Builds the data directory of a new cluster from all data of `survivor`, with the configuration
-/// `conf`. It replaces the survivor's directory at the next start. Returns the path at which the
-/// old data will be kept. Blocks.
+/// Builds the data directory of a new cluster from all data of `survivor`, with the Raft
+/// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
+/// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
+/// the old data will be kept. Blocks.
 ///
 /// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
 /// `node_id` and `bootstrap_id` of `options` are ignored.
@@ -76,7 +77,9 @@ pub fn recover_data_dir(
             ..options
         };
         let mut origin: [u8; 16] = options.random_id();
-        // Preserve the first half of the bootstrap id, which identifies the kind of cluster.
+        // The new bootstrap id is the configured one XOR the origin id. These zeros preserve its
+        // first half, which says whether the cluster is a key-value store or runs a custom state
+        // machine.
         origin[..8].fill(0);
         create_cluster_dir(options, origin, |store| {
             let merged = store.create_staged_state();
@@ -135,8 +138,8 @@ fn surviving_shards(
     Ok(surviving_shards)
 }
 
-/// Copies the shard into `store` under the same group id. Replaying its log may create further
-/// groups there through splits.
+/// Copies the shard into `store` under the same group id, with its keys in `merged`, and replays
+/// the rest of its log. Splits in that log may create further groups in `store`.
 fn recover_shard(
     core: &Core,
     store: &Store,

@@ -6,9 +6,11 @@ use crate::engine::Hex;
 use crate::panics::catch_panic;
 use crate::sys::Prng;
 
-/// Each mutation is kept if the decoder accepts it, so a sequence can move far from its sample.
+/// The length of a sequence of mutations that starts from one corpus input. Each mutation is kept
+/// if the decoder accepts it, so the input can drift far from its origin.
 const MUTATIONS_PER_SEQUENCE: usize = 32;
 
+/// Defines one test for each `name: target, number of mutation sequences;` line.
 macro_rules! tests {
     ($($name:ident: $target:expr, $walks:expr;)*) => {$(
         #[test]
@@ -38,7 +40,7 @@ fn detects_a_decoder_that_allocates_an_unchecked_length() {
         std::hint::black_box(Vec::<u8>::with_capacity(length)).is_empty()
     };
     fuzz(
-        &Decoder::new("credulous", || vec![vec![0; 8]], unchecked_decoder),
+        &Decoder::new("unchecked-length", || vec![vec![0; 8]], unchecked_decoder),
         1,
         10,
     );
@@ -66,6 +68,7 @@ fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
     for mut input in corpus.iter().cycle().take(sequences).cloned() {
         for _ in 0..MUTATIONS_PER_SEQUENCE {
             let mut mutated = input.clone();
+            // Apply one mutation, or two in a third of the cases.
             for _ in 0..=below(3) / 2 {
                 mutate(&mut mutated, &corpus[below(corpus.len())], &mut below);
             }

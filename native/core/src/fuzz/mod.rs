@@ -24,10 +24,11 @@ pub const LOG: Target = &[
 ];
 pub const FILES: Target = engine::fuzz::FILES;
 pub const SNAPSHOT: Target = &[snapshot::fuzz::PARTS];
+/// The key-value store's RocksDB keys and values.
 pub const ROWS: Target = store::fuzz::ROWS;
 pub const REDIS: Target = redis::fuzz::REDIS;
-/// Fuzzers that also execute the decoded input, using RocksDB, Lua or files. They are slower than
-/// the others.
+/// Fuzzers that also execute the decoded input in the state machine or the WAL, using RocksDB, Lua
+/// or files. They are slower than the others.
 pub const MACHINE: Target = &[
     store::fuzz::EXECUTE,
     store::fuzz::READ_REQUESTS,
@@ -43,6 +44,8 @@ const ALLOCATION_FACTOR_MAX: usize = 1024;
 
 pub(crate) type Samples = Vec<Vec<u8>>;
 
+/// The fuzzer for one input format. It also checks that decoding allocates a bounded amount of
+/// memory.
 pub struct Decoder {
     name: &'static str,
     /// Returns valid sample inputs.
@@ -108,6 +111,7 @@ pub(crate) fn text_samples(strings: &[&str]) -> Samples {
         .collect()
 }
 
+/// Reads a little-endian `u32` length field.
 pub(crate) fn length_at(bytes: &[u8], offset: usize) -> Option<usize> {
     Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize)
 }
@@ -152,6 +156,7 @@ fn mutate(input: &mut Vec<u8>, other: &[u8], random_below: &mut impl FnMut(usize
         0 => put(offset, &[random_below(256) as u8]),
         1 => put(offset, &[random_below(16) as u8]),
         2 | 3 => {
+            // A field of 2, 4 or 8 bytes is set to a power of two, or to one less.
             let width = 2 << random_below(3);
             let boundary_value = (1u128 << random_below(8 * width + 1)) - random_below(2) as u128;
             put(

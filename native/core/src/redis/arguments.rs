@@ -1,4 +1,4 @@
-//! Parsing and validation of command arguments.
+//! Parsing and validation of the arguments of Redis commands.
 
 use super::{RedisResult, command_error};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -20,6 +20,7 @@ pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {
     )
 }
 
+/// Checks that a key is not empty, and that the key and its value are within the size limits.
 pub(super) fn validate_entry(key: &[u8], value_bytes: usize) -> RedisResult<()> {
     if key.is_empty() {
         return command_error("the key is empty");

@@ -1,11 +1,12 @@
-//! Dispatches commands by name, and implements the generic key commands such as DEL, RENAME and
-//! SCAN.
+//! Dispatches Redis commands by name, and implements the generic key commands such as DEL, RENAME
+//! and SCAN.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry, validate_size};
 use super::expiry::TimeUnit;
 use super::{Event, RedisError, RedisResult, Reply, Request, command_error, glob};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
+/// The fixed cost of a command. Costs limit the work of one request; see `KeyAccess::charge`.
 const COMMAND_COST: usize = 256;
 const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
 const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
@@ -22,6 +23,7 @@ impl Request<'_> {
     /// and holds the error message.
     pub(crate) fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
         let result = match (lowercase_name(name).as_str(), args) {
+            // The last argument of `eval` makes the script read-only.
             ("eval", [source, key_count, script_args @ ..]) => {
                 self.eval(source, key_count, script_args, false)
             }
@@ -70,6 +72,7 @@ impl Request<'_> {
             ("getset", [key, value]) => self.set(name, key, value, &[b"get"]),
             ("getdel", [key]) => self.get_del(key),
             ("getex", [key, options @ ..]) => self.get_ex(key, options),
+            // The last argument of `set_many` writes the keys only if none of them exists.
             ("mset", [_, _, ..]) => self.set_many(name, args, false).map(|_| Reply::ok()),
             ("setnx", [_, _]) | ("msetnx", [_, _, ..]) => {
                 self.set_many(name, args, true).map(Reply::count)
@@ -132,7 +135,7 @@ impl Request<'_> {
                 validate_size("channel", channel.len(), KEY_BYTES_MAX)?;
                 validate_size("message", message.len(), VALUE_BYTES_MAX)?;
                 self.keys.publish(channel, message)?;
-                Ok(Reply::Integer(0)) // subscribers are not replicated state
+                Ok(Reply::Integer(0)) // subscribers are not replicated, so their number is unknown
             }
             ("ping", []) => Ok(Reply::status("PONG")),
             ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
@@ -172,6 +175,7 @@ impl Request<'_> {
         self.keys.put(key, value, expires, event)
     }
 
+    /// Implements EXISTS, and DEL if `should_delete` is set.
     fn count_existing(&mut self, keys: &[&[u8]], should_delete: bool) -> RedisResult {
         let mut count_existing = 0;
         for key in keys {
@@ -185,6 +189,7 @@ impl Request<'_> {
         Ok(Reply::Integer(count_existing))
     }
 
+    /// Implements RENAME, and RENAMENX if `overwrite` is false. Returns true if the key was moved.
     fn rename(&mut self, from: &[u8], to: &[u8], overwrite: bool) -> RedisResult<bool> {
         let Some(entry) = self.keys.get(from)? else {
             return command_error("no such key");

@@ -1,9 +1,14 @@
-//! Commands that read or set a key's TTL. An absolute Unix time is first converted to a duration,
-//! using the clock of the node that received the request, and then to log time.
+//! Redis commands that read or set a key's TTL.
+//!
+//! Expiry times are stored in *log time*, a clock that the leader advances through the Raft log, so
+//! all replicas agree on it. An absolute Unix time is first converted to a duration, using the
+//! clock of the node that received the request, and then to log time.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use super::{Event, RedisResult, Reply, Request, command_error};
 
+/// The meaning of a time argument: seconds or milliseconds, and a duration or a Unix time. The
+/// constants are named after the options of SET.
 #[derive(Clone, Copy)]
 pub(super) struct TimeUnit {
     ms: i64,
@@ -55,6 +60,7 @@ impl Request<'_> {
         }
     }
 
+    /// Like `expiry_time`, but parses `time` and rejects a value that is not positive.
     pub(super) fn positive_expiry_time(
         &self,
         name: &str,
@@ -67,6 +73,7 @@ impl Request<'_> {
         }
     }
 
+    /// Sets the key's expiry time, or deletes the key if that time has passed.
     fn set_expiry(&mut self, key: &[u8], expires_at: u64) -> RedisResult<()> {
         if expires_at > self.keys.now() {
             return self.keys.set_expiry(key, Some(expires_at), Event::Plain);
@@ -146,6 +153,8 @@ impl Request<'_> {
         Ok(Reply::value(old))
     }
 
+    /// Implements TTL, PTTL, EXPIRETIME and PEXPIRETIME, rounding to the nearest unit. Replies -2
+    /// for a missing key, and -1 for a key without a TTL.
     pub(super) fn ttl(&mut self, key: &[u8], unit: TimeUnit) -> RedisResult {
         Ok(Reply::Integer(
             match self.keys.get(key)?.map(|entry| entry.expires) {

@@ -1,6 +1,8 @@
-//! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts.
+//! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts. See `crate::fuzz` for how
+//! they are run. Each fuzzer returns true if its input was accepted.
 //!
-//! Reaches: json::decode
+//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
+//! indirectly: json::decode
 
 use std::collections::BTreeMap;
 
@@ -77,6 +79,7 @@ const SCRIPTS: &[&str] = &[
     "return {bit.tohex(bit.ror(5, 1)), tonumber('z', 36), select(-1, pcall(error, {}))}",
 ];
 
+/// Runs a space-separated command, and checks that a failed command writes nothing.
 fn command(bytes: &mut [u8]) -> bool {
     let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
     let mut keys = MockKeys::new(4 * 1024);

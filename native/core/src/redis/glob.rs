@@ -1,5 +1,5 @@
 //! Glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^a]` and `\`. `ts/server/redis/glob.ts`
-//! implements the same syntax for commands that do not go through the log.
+//! implements the same syntax for commands that do not go through the Raft log.
 
 /// Returns the literal prefix that all matches share.
 pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
@@ -37,6 +37,8 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
+/// Matches `byte` against a set whose opening bracket was already consumed, and returns the
+/// remaining pattern on success. `expect_member` is false for a negated set.
 fn match_set(mut items: &[u8], byte: u8, expect_member: bool) -> Option<&[u8]> {
     let mut is_member = false;
     loop {

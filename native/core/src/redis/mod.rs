@@ -25,15 +25,18 @@ mod strings;
 
 pub(crate) use reply::Reply;
 
+/// A key's value and metadata.
 pub(crate) struct Entry {
     pub value: Vec<u8>,
     pub revision: u64,
-    /// The expiry time, in log time.
+    /// The expiry time in log time, a clock that the leader advances through the Raft log. `None`
+    /// if the key has no TTL.
     pub expires: Option<u64>,
 }
 
-/// The cause of a key's change, stored in `ChangeHeader.cause`. `ts/server/redis/keyspace-events.ts` maps
-/// it to an event name.
+/// The cause of a key's change, stored in `ChangeHeader.cause`.
+/// `ts/server/redis/keyspace-events.ts` maps it to a keyspace notification. The value 1 means that
+/// the key expired, which no command causes.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {
     /// A plain set, del or expire.
@@ -71,8 +74,9 @@ fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
 pub(crate) trait KeyAccess {
     /// Returns the current log time.
     fn now(&self) -> u64;
-    /// Converts a log time to the log time of the shard that owns `key`. The result does not depend
-    /// on which shard executes the request.
+    /// Converts a log time to the log time of the shard that owns `key`. The two differ in a
+    /// cross-shard transaction, because each shard has its own clock. The result does not depend on
+    /// which shard executes the request.
     fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
         time
     }
@@ -91,7 +95,8 @@ pub(crate) trait KeyAccess {
     /// Sets or clears the expiry time of a key, which must exist.
     fn set_expiry(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> RedisResult<()>;
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()>;
-    /// Charges `cost` to the request's budget. One unit corresponds to copying one byte.
+    /// Charges `cost` to the request's budget, a deterministic limit on its work. One unit
+    /// corresponds to copying one byte. Fails with `BUDGET_EXCEEDED` once the budget is spent.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
 }
 

@@ -25,6 +25,7 @@ impl Reply {
         Reply::status("OK")
     }
 
+    /// Returns an integer reply for a count, or 0 or 1 for a boolean.
     pub(super) fn count(count: impl Into<usize>) -> Reply {
         Reply::Integer(count.into() as i64)
     }

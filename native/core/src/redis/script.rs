@@ -1,12 +1,12 @@
-//! EVAL: passes arguments to a script, executes the commands that it calls, and converts its result
-//! to a reply.
+//! EVAL: passes arguments to a Lua script, executes the commands that it calls, and converts its
+//! result to a reply. All work is *charged* to the request's cost budget; see `KeyAccess::charge`.
 
 use super::arguments::{integer, lowercase_name, validate_size};
 use super::commands::is_write;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
 use super::{RedisError, RedisResult, Reply, Request, command_error};
 
-/// Kept small because every execution writes the source to the log.
+/// Kept small because every execution writes the source to the Raft log.
 const SOURCE_BYTES_MAX: usize = 64 * 1024;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
 /// effect.
@@ -92,6 +92,8 @@ impl ScriptHost for Request<'_> {
     }
 }
 
+/// One execution of a script. `lua/prelude.lua` calls it by name: `input` fetches KEYS and ARGV,
+/// `command` runs a Redis command, and `return` or `fail` delivers the result.
 struct Script<'s, 'k> {
     request: &'s mut Request<'k>,
     source: &'s [u8],
@@ -181,6 +183,8 @@ impl Script<'_, '_> {
         })
     }
 
+    /// Converts a table by Redis's rules: a field `err`, `ok`, `double`, `map` or `set` selects the
+    /// reply type. Any other table is an array that ends at its first nil.
     fn table_to_reply(&mut self, pairs: &[(Value<'_>, Value<'_>)]) -> RedisResult {
         let field = |name: &str| {
             let is_field =

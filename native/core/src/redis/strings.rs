@@ -1,4 +1,4 @@
-//! Commands on strings and counters.
+//! Redis commands on strings and counters.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry};
 use super::expiry::TimeUnit;
@@ -78,6 +78,7 @@ impl Request<'_> {
             .transpose()?;
         let (is_expired, keeps_ttl) =
             (expires_at == Some(self.keys.now()), ttl_option == "keepttl");
+        // An unconditional SET does not need the old value.
         let skips_read = condition.is_empty() && get.is_empty() && !keeps_ttl && !is_expired;
         let old = if skips_read {
             None
@@ -113,6 +114,8 @@ impl Request<'_> {
         })
     }
 
+    /// Implements MSET, and SETNX and MSETNX if `only_if_none_exist` is set. Returns true if the
+    /// keys were written.
     pub(super) fn set_many(
         &mut self,
         name: &str,
@@ -142,6 +145,7 @@ impl Request<'_> {
         Ok(Reply::value(old))
     }
 
+    /// Implements DELEX with an IFEQ or IFNE condition.
     pub(super) fn delete_if(&mut self, key: &[u8], condition: &[u8], value: &[u8]) -> RedisResult {
         let if_equal = match lowercase_name(condition).as_str() {
             "ifeq" => true,

@@ -1,5 +1,6 @@
-//! LZ4 block compression, using the library that RocksDB already links. It costs less time than it
-//! saves on disk and network.
+//! LZ4 block compression of snapshot chunks, using the library that RocksDB already links.
+//! Compressing takes less time than it saves in disk and network I/O. `raw` is uncompressed data,
+//! and `stored` is data as it appears in the file.
 
 use std::ffi::c_int;
 

@@ -1,4 +1,5 @@
-//! Encodes rows into the parts of a snapshot, for a file or a backup stream.
+//! Encodes rows (key-value pairs) into the *parts* of a snapshot, for a file or a backup stream.
+//! The parts are a header, compressed chunks of rows, and a trailer.
 
 use super::SnapshotError;
 use super::compress::compress;
@@ -11,6 +12,7 @@ use super::verify::Summary;
 
 /// Each call appends whole parts to its `out`. Their concatenation is the snapshot.
 pub struct Encoder {
+    /// The uncompressed rows of the current chunk.
     raw: Vec<u8>,
     chunk_rows: u32,
     summary: Summary,
@@ -29,6 +31,7 @@ impl Encoder {
             ));
         }
         let encoded = header.encode();
+        // The header ends with its checksum and four zero bytes.
         let checksum = get_u32(&encoded, encoded.len() - 8);
         out.extend_from_slice(&encoded);
         Ok(Encoder {

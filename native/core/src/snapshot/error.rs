@@ -18,7 +18,7 @@ pub enum SnapshotError {
         found: u32,
         supported: u32,
     },
-    /// The request or the sender's announcement is invalid.
+    /// The request is invalid, or does not match what the sender said that it would send.
     #[error("{reason}")]
     Rejected { reason: String },
     #[error("no disk space left for the snapshot {}", file.display())]

@@ -13,15 +13,16 @@
 
 use super::header::{HEADER_BYTES_MAX, header_length};
 
-/// A chunk ends once it has this many uncompressed bytes. A chunk is processed without pausing, and
-/// 1 MiB chunks occupied a CPU for up to 10 ms.
+/// A chunk ends once it has this many uncompressed bytes. It is small because a chunk is processed
+/// without pausing: 1 MiB chunks occupied a CPU for up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
 /// The largest uncompressed chunk that this version writes. It has space for a row with a key and a
 /// value of maximum size.
 pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest chunk size that is accepted from a header. It bounds a reader's allocations.
 pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
-/// The largest part that can be transferred.
+/// The largest *part* that is accepted. A part is the unit of transfer: the snapshot header, one
+/// chunk, or the trailer.
 pub const PART_BYTES_MAX: usize = CHUNK_HEAD_BYTES + CHUNK_BYTES_READ_MAX;
 
 pub(super) const CHUNK_HEAD_BYTES: usize = 32;
@@ -37,7 +38,8 @@ const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32
 /// A decoding error: the offset within the part, and a description.
 pub(super) type FormatError = (usize, &'static str);
 
-/// The header of a chunk.
+/// The header of a chunk. `raw_length` is the uncompressed size of its rows, and `stored_length`
+/// their size in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ChunkHead {
     pub sequence: u32,

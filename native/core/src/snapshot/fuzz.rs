@@ -1,6 +1,7 @@
-//! Fuzzers for snapshots, both as parts from a peer and as a backup file.
+//! Fuzzers for snapshots, both as parts (header, chunks and trailer) from a peer and as a backup
+//! file. Each returns true if its input was accepted.
 //!
-//! Reaches: format.rs Header::decode ChunkHead::decode Trailer::decode decode_verified
+//! Reaches: format.rs Header::decode ChunkHeader::decode Trailer::decode decode_verified
 //! parse_snapshot_name
 
 use std::path::Path;
@@ -57,6 +58,8 @@ fn is_format_error(error: &SnapshotError) -> bool {
     )
 }
 
+/// Recomputes all checksums, so that mutated input reaches the decoders. Stops at the first
+/// malformed part.
 fn fix_checksums(mut bytes: &mut [u8]) -> Option<u32> {
     let length = part_bytes(bytes, true)?;
     let mut checksum = fix_trailing_checksum(&mut bytes.split_off_mut(..length)?[..length - 4])?;

@@ -21,6 +21,7 @@ pub use crate::record::CONF_BYTES_MAX;
 pub const VERSION: u32 = 4;
 
 pub(super) const HEADER_FIXED_BYTES: usize = 128;
+/// The checksum and four zero bytes that end the header.
 const HEADER_END_BYTES: usize = 8;
 pub(super) const HEADER_BYTES_MIN: usize = HEADER_FIXED_BYTES + HEADER_END_BYTES;
 pub(super) const HEADER_BYTES_MAX: usize = HEADER_BYTES_MIN + CONF_BYTES_MAX + 2 * KEY_BYTES_MAX;
@@ -32,9 +33,10 @@ pub type SnapshotId = [u8; 16];
 /// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// The bootstrap id of the node that created the snapshot.
+    /// The bootstrap id (a hash of the cluster's name and initial members) of the node that created
+    /// the snapshot.
     pub bootstrap_id: [u8; 16],
-    /// The cluster's id.
+    /// The cluster's random id. All zeros if it has none yet.
     pub cluster: [u8; 16],
     /// The group that the snapshot was taken from. Its rows do not contain the group id.
     pub group: u32,
@@ -42,7 +44,7 @@ pub struct Header {
     /// The index of the last entry included.
     pub index: u64,
     pub term: u64,
-    /// The log time of that entry, in milliseconds.
+    /// The replicated clock (log time) at that entry, in milliseconds.
     pub time: u64,
     /// The last revision assigned up to that entry.
     pub revision: u64,
@@ -55,7 +57,7 @@ pub struct Header {
     /// The key range `start..end`. An empty bound is unbounded.
     pub start: Vec<u8>,
     pub end: Vec<u8>,
-    /// True if the rows are system keys rather than client data.
+    /// True if the rows are system keys (cluster metadata) rather than client data.
     pub system: bool,
 }
 

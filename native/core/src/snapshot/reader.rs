@@ -1,4 +1,5 @@
-//! Reads a snapshot file part by part.
+//! Reads a snapshot file one *part* at a time. The parts are the header (part 0), each chunk of
+//! rows, and the trailer.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,6 +74,7 @@ impl Reader {
         let mut end = from + header.bytes() as u64;
         let summary = loop {
             offsets.push(end);
+            // Chunks are numbered from 0, and `offsets` starts with the header's offset.
             match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
                 ScannedPart::Chunk(bytes) => end += bytes,
                 ScannedPart::Trailer(trailer) => break trailer,
@@ -124,7 +126,7 @@ impl Reader {
         self.offsets[self.offsets.len() - 1]
     }
 
-    /// Verifies the checksum of part `number` and appends its stored bytes to `out`.
+    /// Verifies the checksum of one part and appends its stored bytes to `out`.
     ///
     /// Errors: `Rejected` if there is no such part, `Damaged`, `Io`. On an error `out` is
     /// unchanged.

@@ -1,5 +1,5 @@
-//! Receives a snapshot part by part. Each part is verified before it is written, and an interrupted
-//! transfer can be resumed.
+//! Receives a snapshot one *part* at a time: the header, each chunk of rows, and the trailer. Each
+//! part is verified before it is written, and an interrupted transfer can be resumed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -112,12 +112,12 @@ impl Receiver {
         self.verifier.header()
     }
 
-    /// Verifies and writes part `number`, which must be the next expected one. After the last part,
-    /// the file is durable under its final name.
+    /// Verifies and writes one part, which must be the next expected one. After the last part, the
+    /// file is durable under its final name.
     ///
-    /// Errors: `Rejected` for a wrong number or a different snapshot, and `Damaged` for corrupt
-    /// bytes; both leave the receiver unchanged. After `DiskFull` or `Io` the receiver is unusable,
-    /// but `begin` can resume from the parts on disk.
+    /// Errors: `Rejected` for a wrong part number or a different snapshot, and `Damaged` for
+    /// corrupt bytes; both leave the receiver unchanged. After `DiskFull` or `Io` the receiver is
+    /// unusable, but `begin` can resume from the parts on disk.
     pub fn part(
         &mut self,
         fs: &dyn FileSystem,
@@ -150,6 +150,7 @@ impl Receiver {
         let is_last = self.next_part + 1 == self.announced.parts;
         let end = self.verifier.offset() + part.len() as u64;
         let remaining = u64::from(self.announced.parts - self.next_part - 1);
+        // Each remaining part needs at least as many bytes as the trailer.
         let fits = if is_last {
             end == self.announced.bytes
         } else {

@@ -1,4 +1,4 @@
-//! Verifies the parts of a snapshot in order.
+//! Verifies the *parts* of a snapshot in order: the header, each chunk of rows, and the trailer.
 //!
 //! SAFETY: an installed snapshot is exactly the snapshot that was created.
 //! Claim:   a sequence of parts for which `is_complete` returns true is identical to the output of
@@ -33,10 +33,12 @@ pub(super) struct Verifier {
     file: PathBuf,
     /// The file offset of the next part.
     offset: u64,
+    /// The verified header, and the maximum uncompressed chunk size that it declares.
     header: Option<(Header, usize)>,
     combined_checksum: u32,
     summary: Summary,
     last_key: Vec<u8>,
+    /// The uncompressed rows of the last chunk.
     raw: Vec<u8>,
     complete: bool,
 }

@@ -1,8 +1,9 @@
-//! The open apply batch: the in-memory effects of all records executed since the previous apply
-//! batch was closed.
+//! An apply batch collects, in memory, the effects of a group's executed records (Raft log
+//! entries). Each group has one *open* apply batch, which is eventually *closed* and then written
+//! to RocksDB atomically (see `writer.rs`).
 //!
-//! It depends only on the committed log. Results may therefore be sent before it is written,
-//! because replaying the log after a crash rebuilds it.
+//! An apply batch depends only on the committed log. Results may therefore be sent to clients
+//! before it is written, because replaying the log after a crash rebuilds it.
 
 use std::sync::Arc;
 
@@ -20,22 +21,25 @@ use crate::command::{BatchView, Split};
 
 #[derive(Default)]
 pub(super) struct ApplyBatch {
+    /// Writes to client keys.
     pub(super) overlay: Overlay,
-    /// Writes to timer rows. The `revision` of each write holds the log time at which the timer is
-    /// due.
+    /// Writes to timer rows, which schedule the expiry of keys (see `expiry.rs`). The `revision`
+    /// field of each write holds the time at which the timer is due.
     pub(super) timers: Overlay,
+    /// Writes to the row that holds the cluster's user accounts.
     pub(super) users: Overlay,
-    /// All transaction locks of the group, not only those that this apply batch changed.
+    /// All locks of cross-shard transactions in this group, not only those that this apply batch
+    /// changed.
     pub(super) txn_locks: Arc<TxnLocks>,
     pub(super) change_log: ChangeLog,
     pub(super) staged_sessions: StagedSessions,
     pub(super) empty_ranges: EmptyRanges,
     /// The last executed record, which may belong to an earlier apply batch.
     pub(super) applied: AppliedPosition,
-    /// The split that the last record requested. If set, the apply batch must be written before
-    /// another record is executed.
+    /// The shard split that the last record requested. If set, the apply batch must be written
+    /// before another record is executed.
     pub(super) split: Option<Split>,
-    /// The size of the results that sessions store for duplicate batches.
+    /// The size of the results that client sessions store in order to answer retries.
     session_result_bytes: usize,
 }
 
@@ -113,6 +117,7 @@ impl ApplyBatch {
         self.timers.undo(timers);
     }
 
+    /// Starts a `Store::execute` call. Returns the savepoint for `undo`.
     pub(super) fn begin(&mut self) -> Savepoint {
         self.staged_sessions.begin();
         self.empty_ranges.begin();
@@ -139,8 +144,8 @@ impl ApplyBatch {
         self.session_result_bytes = savepoint.session_result_bytes;
     }
 
-    /// Adds the change log, users and sessions to `batch`, and commits the sessions to `table`. The
-    /// caller adds the group state, transaction locks, data and timers.
+    /// Adds the change log, users and sessions to `write_batch`, and commits the sessions to
+    /// `session_table`. The caller adds the group state, transaction locks, data and timers.
     ///
     /// Returns the next apply batch, which uses the empty `spare_overlay`, and the data overlay of
     /// this one.

@@ -1,5 +1,6 @@
-//! The execution state of each group. Every group has its own lock, so groups do not block each
-//! other.
+//! The in-memory state that each Raft group needs to execute its records (log entries). Executed
+//! records accumulate in the group's *open apply batch*, which is later closed and written to
+//! RocksDB. Every group has its own mutex, so groups do not block each other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,6 +46,7 @@ impl ApplyState {
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
         let sessions = SessionTable::load(database, descriptor.session_keyspace.id())?;
         let change_log = ChangeLog::load(database, descriptor.session_keyspace.id())?;
+        // The last row range holds the expiry timers.
         let [.., (from, end)] = descriptor.row_ranges();
         let expiry_index = ExpiryIndex::new(database.has_rows(&from, &end)?);
         Ok((
@@ -75,6 +77,7 @@ impl ApplyState {
     }
 }
 
+/// The apply state of all groups on this node, by group id.
 #[derive(Default)]
 pub(super) struct ApplyStates {
     /// Held briefly. The only lock that may be acquired while holding it is `Store::published`.
@@ -83,13 +86,14 @@ pub(super) struct ApplyStates {
     open_bytes: AtomicUsize,
 }
 
-/// The locks and state of one group. A caller that replaces or removes a group must prevent its
-/// concurrent execution; the storage engine uses `ApplyQueue::exclude`.
+/// The mutexes and state of one group. A caller that replaces or removes a group must first stop
+/// the execution of its records; the storage engine does so with `ApplyQueue::exclude`.
 pub(super) struct GroupSlot {
     state: Mutex<ApplyState>,
     /// Held briefly, and acquired after all other locks.
     pub(super) expiry_index: Mutex<ExpiryIndex>,
-    /// Held during a search for expired keys, which checks spans out of the expiry index.
+    /// Serializes searches for expired keys, because each search temporarily removes parts of
+    /// `expiry_index`.
     pub(super) expiry_search_lock: Mutex<()>,
     /// The last reported size of the group's open apply batch.
     open_bytes: AtomicUsize,

@@ -1,15 +1,16 @@
-//! Adds the effects of commands to the change log.
+//! Copies the effects of executed commands into the group's change log, the stream from which
+//! watches are served (see `change_log.rs`).
 
 use super::StoreError;
 use super::change_log::{Change, change};
 use super::executor::Executor;
 use crate::command::limits::CHANGE_LOG_BYTES_MAX;
 
-/// A record whose changes exceed the capacity of the change log stops the recording. A small record
-/// can do this, because every append logs the whole value.
+/// If the changes of one record (log entry) exceed this size, the change log stops recording. Even
+/// a small record can do this, because every append logs the whole value.
 const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
-/// The most bytes per record that are copied into the change log during inline execution
-/// (`no_slowdown`).
+/// The most bytes per record that are copied into the change log while executing on a thread that
+/// must not block (`ApplyMode::no_slowdown`).
 const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
@@ -58,8 +59,10 @@ impl Executor<'_> {
         self.open_batch.change_log.push(change, self.time);
     }
 
-    /// Extends the recording period, and adds a result with the end position of the change log. The
-    /// result's value is the group id, the cluster id and the end of the key range.
+    /// Keeps the change log recording for another retention period, and adds a command result that
+    /// tells the client where to start watching. The result's revision field holds the end position
+    /// of the change log. Its value holds the group id, the cluster id and the end of the key
+    /// range.
     pub(super) fn return_change_log_position(&mut self) {
         let position = self.open_batch.change_log.extend_recording(self.time);
         let (group, end) = (

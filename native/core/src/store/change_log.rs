@@ -1,8 +1,10 @@
-//! The change log of a group, from which watches are served. It is one byte stream, stored in pages
-//! among the group's rows, so it is identical on all replicas, survives restarts and is included in
-//! snapshots. A position is a byte offset in the stream.
+//! The change log of a group, from which watches are served. It is one byte stream, stored in
+//! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
+//! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
+//! separate *head* row holds the stream's bounds. All times are log time, the replicated clock that
+//! each Raft entry carries.
 //!
-//! Changes are recorded only while watchers keep renewing their interest, so a group without
+//! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
 //! watchers pays nothing.
 //!
 //! SAFETY: a watcher never misses a change silently.
@@ -36,7 +38,8 @@ pub(super) mod change {
     pub const MESSAGE: u8 = 6;
 }
 
-/// The values of `ChangeHeader.cause`.
+/// The values of `ChangeHeader.cause`. Zero is an ordinary write, and higher values identify Redis
+/// commands.
 pub(super) mod cause {
     pub const EXPIRED: u8 = 1;
 }
@@ -114,8 +117,11 @@ impl ChangeLogHead {
     }
 }
 
-/// Parses a page: `| offset of the first change that begins in it, u16 LE, or 65535 for none |
-/// bytes … |`. Returns the position of that change, and the bytes.
+/// Parses a stored page. The row begins with a little-endian u16: the offset of the first change
+/// that begins in this page, or 65535 if none does. The page's part of the stream follows. `end` is
+/// the end position of the log.
+///
+/// Returns the position of that first change, and the page's bytes.
 pub(super) fn parse_page(
     page_number: u64,
     row: Option<&[u8]>,
@@ -133,7 +139,8 @@ pub(super) fn parse_page(
     }
 }
 
-/// The in-memory end of a change log, including the changes of the open apply batch.
+/// The in-memory tail of a change log. It includes the changes of the open apply batch, which are
+/// executed but not yet written to RocksDB.
 #[derive(Default)]
 pub(super) struct ChangeLog {
     head: ChangeLogHead,
@@ -171,7 +178,8 @@ impl ChangeLog {
         })
     }
 
-    /// Returns an empty change log for a split child. It records for as long as this one does.
+    /// Returns an empty change log for the new group that a split creates. It records for as long
+    /// as this one does.
     pub(super) fn for_split_child(&self) -> ChangeLog {
         let mut child = ChangeLog::default();
         child.head.record_until = self.head.record_until;
@@ -182,6 +190,7 @@ impl ChangeLog {
         self.head
     }
 
+    /// Returns the size of the changes in the open apply batch.
     pub(super) fn new_bytes(&self) -> usize {
         (self.head.end - self.closed_head.end) as usize
     }
@@ -233,6 +242,7 @@ impl ChangeLog {
     /// issued so far.
     pub(super) fn stop_recording(&mut self) {
         if self.is_recording() {
+            // Skip to the next page boundary, so that `floor` is above every issued position.
             let end = (self.head.end + 1).next_multiple_of(PAGE_BYTES);
             self.tail
                 .resize(self.tail.len() + (end - self.head.end) as usize, 0);

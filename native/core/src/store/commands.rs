@@ -1,4 +1,7 @@
-//! Command dispatch, and the basic operations: put, delete, append and increment.
+//! Dispatches each command of a client batch, and implements the basic operations: put, delete,
+//! append and increment. Writes go to the *overlay*, an in-memory layer over RocksDB. Commands that
+//! read are charged to a deterministic cost budget (see `cost.rs`), and are rejected once it is
+//! used up.
 
 use super::StoreError;
 use super::executor::Executor;
@@ -37,7 +40,8 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Executes one command. A transaction or Redis command consumes its sub-commands from `parts`.
+    /// Executes one command. A transaction or Redis command consumes its sub-commands from
+    /// `sub_commands`.
     #[inline]
     pub(super) fn execute_command(
         &mut self,

@@ -24,8 +24,8 @@ use super::database::Database;
 pub(super) const L0_COMPACTION_TRIGGER: i32 = 12;
 pub(super) const L0_SLOWDOWN_TRIGGER: i32 = 24;
 pub(super) const L0_STOP_TRIGGER: i32 = 40;
-/// Throttling stops at this number of level-0 files: two more have arrived since the compaction
-/// started, so it is falling behind.
+/// Throttling stops at this number of level-0 files. It is two more than `L0_COMPACTION_TRIGGER`,
+/// which means that the compaction is falling behind.
 const L0_UNTHROTTLE_TRIGGER: i32 = 14;
 
 /// The bytes of keys and values in one step, about half a millisecond of work.

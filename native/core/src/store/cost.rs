@@ -1,4 +1,4 @@
-//! The cost budget: a deterministic limit on the work that one record may cause.
+//! The cost budget: a deterministic limit on the work that one record (Raft log entry) may cause.
 //!
 //! A small command can be expensive. Appending one byte copies a whole value, a condition reads a
 //! value, and a deleteRange of thirty bytes can delete 100,000 keys. Such commands are charged for
@@ -8,9 +8,9 @@
 //! SAFETY: all replicas reject the same commands.
 //! Claim:   whether a command is rejected depends only on the log and the preceding state.
 //! Why:     charges are lengths of keys and values, independent of caching and timing. Reading a
-//!          value that the same record wrote is free, and such writes are identified by their
-//!          overlay position, regardless of apply batch boundaries. Nothing is read just to produce
-//!          results, because only some replicas produce them.
+//!          value is free only if the same record wrote it, which does not depend on when a replica
+//!          writes to RocksDB. Nothing is read just to produce results, because only some replicas
+//!          produce them.
 //! Assumes: charges are never refunded, not even when a transaction is rolled back.
 //! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
@@ -27,7 +27,9 @@ const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
 const RANGES_MAX: usize = 64;
-/// The budget of an inline call (`no_slowdown`). More expensive work is left to the apply thread.
+/// The budget of an *inline* call: a `Store::execute` call on a thread that must not block
+/// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the apply
+/// thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The inline budget for Redis requests. It is lower because script steps take longer than copying
 /// the equivalent bytes.
@@ -35,6 +37,7 @@ const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
 /// A `Store::execute` call ends at the next record boundary once it has cost this much.
 const CALL_BYTES_MAX: usize = 4 * COST_BYTES_MAX;
 
+/// The costs so far, in bytes, of the current `Store::execute` call, record and command.
 #[derive(Default)]
 pub(super) struct CostBudget {
     call_cost: usize,
@@ -88,8 +91,8 @@ impl CostBudget {
         self.command_cost <= COST_BYTES_MAX
     }
 
-    /// Charges for skipping a key that the same record deleted. The command's own budget is not
-    /// charged, because the command does not receive the key.
+    /// Charges for a key that a range scan skips because the same record deleted it. The command's
+    /// own budget is not charged, because the key is not among those that the command finds.
     pub(super) fn charge_skipped_key(&mut self, key: &[u8]) {
         self.record_cost += key.len() + RANGE_KEY_COST;
         self.call_cost += key.len() + RANGE_KEY_COST;

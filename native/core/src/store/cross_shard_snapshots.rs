@@ -1,5 +1,6 @@
-//! Holds the local parts of cross-shard snapshots: one read snapshot per group, under a common id.
-//! The caller (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same point in time, limits their
+//! A cross-shard snapshot is a point-in-time view of several shards. This module holds its parts on
+//! this node: one read snapshot per group, under a common id. The caller
+//! (`ts/kv/cross-shard-snapshot`) ensures that the parts show the same point in time, limits their
 //! number, and closes them.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
-//! A wrapper around RocksDB. The store uses one column family and disables RocksDB's own
-//! write-ahead log.
+//! A wrapper around RocksDB. A *row* is one RocksDB key with its value; `keys.rs` describes their
+//! layout. The store uses one column family. RocksDB's own write-ahead log is disabled, because the
+//! Raft log restores unflushed writes after a crash.
 
 use std::path::Path;
 
@@ -27,7 +28,8 @@ const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
 const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// On a `MemoryDisk`, a flush runs a compaction when there are this many level-0 files.
+/// On a `MemoryDisk` (tests and the simulator), a flush runs a compaction when there are this many
+/// level-0 files.
 const MEMORY_L0_FILES_MAX: usize = 4;
 
 pub(super) struct Database {
@@ -35,8 +37,11 @@ pub(super) struct Database {
     pub(super) compaction_urgency: CompactionUrgency,
     write_options: WriteOptions,
     write_no_slowdown: WriteOptions,
+    /// Options for reads that may access the disk.
     pub(super) disk_options: ReadOptions,
+    /// Options for reads from the memtables and the block cache only.
     pub(super) cache_only_options: ReadOptions,
+    /// Options for reads that skip the memtables, and so see what would survive a crash.
     flushed_only_options: ReadOptions,
     memory_disk: Option<MemoryDisk>,
 }
@@ -83,7 +88,8 @@ impl Database {
         }
     }
 
-    /// Writes `identity` into a new store, or compares it with that of an existing store.
+    /// Writes `identity`, which names the cluster and the node, into a new store, or compares it
+    /// with that of an existing store.
     ///
     /// The write needs no flush: the first flush that persists any data also persists the identity.
     fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
@@ -197,8 +203,8 @@ impl Database {
             }
         }
         if self.memory_disk.is_none() && !self.has_disk_space_for(written_bytes) {
-            let what = "not enough free space to flush the memtables".to_owned();
-            return Err(StoreError::DiskFull { what });
+            let reason = "not enough free space to flush the memtables".to_owned();
+            return Err(StoreError::DiskFull { reason });
         }
         let mut options = FlushOptions::default();
         options.set_wait(true);
@@ -218,9 +224,9 @@ impl Database {
             .unwrap_or(0)
     }
 
-    /// Checks the free space before a flush. After a flush fails for lack of space, RocksDB rejects
-    /// writes until a whole memtable fits. Skipping such a flush keeps committed entries applicable
-    /// and readable.
+    /// Returns true if the disk has enough free space for a flush. After a flush fails for lack of
+    /// space, RocksDB rejects all writes until a whole memtable fits on the disk. Skipping such a
+    /// flush lets the node continue to apply entries in memory and to serve reads.
     fn has_disk_space_for(&self, written_bytes: u64) -> bool {
         let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
         sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
@@ -237,7 +243,7 @@ impl Database {
         }
     }
 
-    /// Returns a number that changes with each flush. The call is cheap.
+    /// Returns RocksDB's super version number, which changes with each flush. The call is cheap.
     pub(super) fn super_version(&self) -> u64 {
         self.int_property(properties::CURRENT_SUPER_VERSION_NUMBER)
     }
@@ -255,8 +261,8 @@ impl Database {
         }
     }
 
-    /// Deletes all rows of a keyspace, and removes its table files immediately. The keyspace must
-    /// have no readers. The result is that of `delete_rows`.
+    /// Deletes all rows of a keyspace (a numeric key prefix), and removes its table files
+    /// immediately. The keyspace must have no readers. Returns the same flag as `delete_rows`.
     pub(super) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
         let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
@@ -264,7 +270,7 @@ impl Database {
     }
 
     /// Deletes the rows in `[begin, end)`. Existing read snapshots still see them. Returns true if
-    /// a flush would soon reclaim their disk space.
+    /// the range was large, in which case the caller should flush to reclaim its disk space.
     ///
     /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one.
     /// Many adjacent point deletions do (`DELETIONS_WINDOW`), so for a large range this also
@@ -321,13 +327,13 @@ impl Drop for Database {
 }
 
 fn injected_io_error() -> StoreError {
-    let what = "injected I/O error".to_owned();
-    StoreError::Io { what }
+    let reason = "injected I/O error".to_owned();
+    StoreError::Io { reason }
 }
 
 fn memory_disk_full_error() -> StoreError {
-    let what = "the in-memory disk has no space left".to_owned();
-    StoreError::DiskFull { what }
+    let reason = "the in-memory disk has no space left".to_owned();
+    StoreError::DiskFull { reason }
 }
 
 fn write_options(no_slowdown: bool) -> WriteOptions {

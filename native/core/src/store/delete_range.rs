@@ -1,4 +1,7 @@
-//! The deleteRange command, which writes one point deletion for each existing key.
+//! The deleteRange command, which writes one point deletion for each existing key. It finds the
+//! keys by merging RocksDB with the *overlay*, the in-memory writes that are not in RocksDB yet.
+//! The command's `key` and `value` are the bounds of the range, and its `number` is the most keys
+//! to delete, or -1 for all.
 //!
 //! It avoids RocksDB range tombstones because many of them slow down every read
 //! (facebook/rocksdb#3959), and because the result includes the number of deleted keys anyway.
@@ -71,7 +74,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Returns the live keys of a range, or `None` if there are more than one command may delete.
+    /// Returns the live keys in `[first, end)`, up to `limit`. Returns `None` if they exceed the
+    /// cost budget or, without a `limit`, the number that one command may delete.
     pub(super) fn list_keys(
         &mut self,
         first: &[u8],
@@ -79,7 +83,8 @@ impl Executor<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        // The cost of the scan is unknown in advance, so it never runs inline (`no_slowdown`).
+        // RocksDB must be up to date for the scan. The scan's duration is unknown in advance, so it
+        // also never runs on a thread that must not block (`no_slowdown`).
         if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
@@ -122,15 +127,17 @@ impl Executor<'_> {
     }
 }
 
-/// Merges the keys of the overlay with those in RocksDB. `precedes` is `Less` for an ascending scan
-/// and `Greater` for a descending one.
+/// Merges the keys of the overlay with those in RocksDB.
 struct KeyMerger<'m, 'o> {
     lookup: Lookup<'o>,
     stored: StoredKeyIterator<'m>,
+    /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
+    /// `Greater` for a descending one.
     precedes: Ordering,
     limit: usize,
+    /// The overlay position of the first write of the current record (log entry).
     record_start: usize,
-    /// The log time. Expired keys are skipped at no cost to the budget, like deleted ones.
+    /// The current log time (the replicated clock). Keys that have expired by then are skipped.
     time: u64,
     budget: &'m mut CostBudget,
 }

@@ -1,8 +1,9 @@
-//! The range descriptor of a group: the keys that it serves, and the keyspaces that hold its rows.
+//! The range descriptor of a Raft group: the keys that it serves, and the keyspaces that hold its
+//! rows. A *keyspace* is a numeric prefix of RocksDB keys.
 //!
 //! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
-//! leaves both halves in place and only their key ranges separate them. The session keyspace
-//! belongs to this group alone.
+//! leaves both halves in place and only their key ranges separate them. The session keyspace, which
+//! holds client sessions and other per-group rows, belongs to this group alone.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub struct KeyRange {
     pub start: Vec<u8>,
     /// The exclusive end. Empty means unbounded.
     pub end: Vec<u8>,
-    /// True if the group holds system keys instead of client keys.
+    /// True if the group holds system keys (cluster metadata) instead of client keys.
     pub system: bool,
 }
 
@@ -74,15 +75,16 @@ impl KeyRange {
     }
 }
 
-/// Readers hold the descriptor, or a clone of its keyspaces, to keep those keyspaces from being
-/// deleted.
+/// A group's key range and storage location. Readers hold the descriptor, or a clone of its
+/// keyspaces, to keep those keyspaces from being deleted.
 #[derive(Clone, Default)]
 pub(super) struct RangeDescriptor {
     pub(super) data_keyspace: Keyspace,
     /// Holds the sessions, the change log, the transaction locks and the users row.
     pub(super) session_keyspace: Keyspace,
     pub(super) key_range: KeyRange,
-    /// The locks on this group's keys, and the keys imported from other groups.
+    /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
+    /// on other groups' keys as a coordinator.
     pub(super) txn_locks: Arc<TxnLocks>,
     has_all_keys: bool,
 }
@@ -120,6 +122,7 @@ impl RangeDescriptor {
                 kind::USERS | kind::IMPORT | kind::DECIDE | kind::FORGET
             )
         };
+        // `TxnLocks::blocks_batch` checks the keys of a cross-shard batch.
         if batch.cross_shard || batch.commands().all(is_range_independent) {
             return true;
         }

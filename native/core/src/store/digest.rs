@@ -1,12 +1,13 @@
-//! Computes a short hash of a group's whole state, for comparing replicas.
+//! Computes a short hash of a Raft group's whole state, for comparing replicas. The hash is a
+//! CRC-32C followed by a 64-bit FNV-1a.
 //!
-//! SAFETY: replicas that applied the same records have the same digest.
+//! SAFETY: replicas that applied the same log entries have the same digest.
 //! Claim:   the digest depends only on the log up to the applied index, and changing any one byte
 //!          of the state changes it.
-//! Why:     it covers the applied position, the key range and all rows of the group. Each of these
-//!          depends only on the log, however the log was divided into apply batches. Keyspace ids
-//!          are excluded. Each step of both hash functions is injective, so a single differing byte
-//!          always changes the result.
+//! Why:     it covers the applied position, the key range and all RocksDB rows of the group. Each
+//!          of these depends only on the log, not on how a replica batched its writes. The keyspace
+//!          id that prefixes each key differs between replicas, and is excluded. Each step of both
+//!          hash functions is injective, so a single differing byte always changes the result.
 //! Assumes: execution is deterministic (see `store.rs`), and nothing else writes under a group's
 //!          prefixes.
 //! Tested:  tests/store/digest.rs.

@@ -4,17 +4,20 @@
 //! to skip these tombstones. Without this cache, repeatedly popping the head of a queue or clearing
 //! a prefix would get slower each time.
 //!
+//! The *open apply batch* holds the writes that are executed but not yet in RocksDB. It is *closed*
+//! just before it is written.
+//!
 //! SAFETY: deleteRange skips the cached ranges in RocksDB.
 //! Claim:   it finds the same keys as it would without the cache.
 //! Why:     every RocksDB row in a cached range has expired or is shadowed by a write in the open
 //!          apply batch, which deleteRange always scans. This holds when the range is added,
 //!          because its keys were just deleted, and until the apply batch is written. When the
-//!          apply batch closes, each range is truncated before the first key that the apply batch
-//!          leaves in it.
-//! Assumes: `undo` drops the ranges of a failed call, whose deletions are reverted. No range is
-//!          scanned while a closed apply batch is unwritten (`Busy`). A group whose state is
-//!          replaced gets a new `ApplyState`.
-//! Tested:  tests/store/execute.rs, ranges_that_are_known_to_be_empty; tests/store/model.rs.
+//!          apply batch closes, each range is cut off before the first key that the batch has put
+//!          into it and not deleted again.
+//! Assumes: `undo` drops the ranges of a failed `Store::execute` call, whose deletions are
+//!          reverted. No range is scanned while a closed apply batch is unwritten (`Busy`). A group
+//!          whose state is replaced by a snapshot gets a new cache.
+//! Tested:  tests/store/execute.rs, a_put_invalidates_the_empty_range_cache; tests/store/model.rs.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -84,8 +87,8 @@ impl EmptyRanges {
         (first, end)
     }
 
-    /// Called when the apply batch closes. Truncates each range before the first key that `overlay`
-    /// leaves in it.
+    /// Called when the apply batch closes. Cuts each range off before the first key in it whose
+    /// last write in `overlay` is a put.
     pub(super) fn close(&mut self, overlay: &mut Overlay) {
         for position in 0..overlay.writes().len() {
             if self.ranges.is_empty() {

@@ -1,13 +1,18 @@
-//! Hand-written FlatBuffers encoders for responses. Each message has a fixed part, a vector of
-//! headers and a vector of bytes, written front to back.
+//! Hand-written FlatBuffers encoders for the responses of `proto/command.fbs`. Each message has a
+//! fixed part, a vector of headers and a vector of bytes, written front to back.
+//! `FlatBufferBuilder` is not used because it would copy everything twice.
 //!
-//! `FlatBufferBuilder` would copy everything twice. Messages are appended to `out`, and the offsets
-//! in the diagrams are relative to the start of the message.
+//! Messages are appended to `out`. The diagram above each encoder explains its numeric offsets,
+//! which are relative to the start of the message. In the diagrams, an arrow marks a field that
+//! points elsewhere, and `n` is the length of a vector.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 
+/// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
+/// The encoded size of an `EntryHeader`.
 const ENTRY_BYTES: usize = 16;
+/// This and `VALUE_OMITTED` are the flag bits of `EntryHeader.key_length_and_flags`.
 const PRESENT: u32 = 1 << 31;
 const VALUE_OMITTED: u32 = 1 << 30;
 
@@ -123,6 +128,8 @@ impl<'o> ReadResultWriter<'o> {
         }
     }
 
+    /// Adds an entry for a key that does not exist. `absence_token` takes the place of its revision
+    /// (see `RowCache::absence_token`), and is zero if there is none.
     pub(super) fn push_absent(&mut self, absence_token: u64) {
         put_u64(self.out, self.next_entry_offset + 8, absence_token);
         self.next_entry_offset += ENTRY_BYTES;

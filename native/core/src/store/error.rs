@@ -1,12 +1,13 @@
-//! Errors of the store. None of them is ever the result of a command (safety rule 6).
+//! Errors of the store. None of them is ever the result of a command, because a local failure must
+//! not make replicas diverge (safety rule 6 in docs/design-safety.md).
 
 use crate::command::BatchError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The operation would have to wait for an unwritten apply batch or, with `no_slowdown`, for
-    /// the disk. Nothing has changed. Write the apply batch first, or retry on a thread that may
-    /// block.
+    /// The operation would have to wait until earlier executed entries are written to RocksDB or,
+    /// with `ApplyMode::no_slowdown`, for the disk. Nothing has changed. Call `Store::write` first,
+    /// or retry on a thread that may block.
     #[error("apply would block on disk I/O")]
     Busy,
     #[error("the store belongs to another cluster or node")]
@@ -15,19 +16,19 @@ pub enum StoreError {
         "the store has format version {found}, but this version of eraft supports only {known}"
     )]
     UnsupportedFormat { found: u32, known: u32 },
-    #[error("the store is corrupted: {what}")]
-    Corrupted { what: String },
-    #[error("the disk is full: {what}")]
-    DiskFull { what: String },
-    #[error("cannot read or write the store: {what}")]
-    Io { what: String },
-    /// No replica can apply the record, so apply must stop.
-    #[error("cannot apply log entry {index}: {what}")]
-    InvalidEntry { index: u64, what: String },
+    #[error("the store is corrupted: {reason}")]
+    Corrupted { reason: String },
+    #[error("the disk is full: {reason}")]
+    DiskFull { reason: String },
+    #[error("cannot read or write the store: {reason}")]
+    Io { reason: String },
+    /// No replica can apply the log entry, so the group must stop applying its log.
+    #[error("cannot apply log entry {index}: {reason}")]
+    InvalidEntry { index: u64, reason: String },
     #[error("{0}")]
     InvalidRequest(#[from] BatchError),
-    /// Another group serves the keys, the request's `system` flag does not match the group, or the
-    /// group has no state on this node.
+    /// Another Raft group serves the keys, the request asks for system keys from a group with
+    /// client keys or vice versa, or the group has no state on this node.
     #[error("the keys belong to another shard")]
     WrongShard,
     /// Some of the keys are locked by a cross-shard transaction.
@@ -66,16 +67,16 @@ impl StoreError {
         }
     }
 
-    pub(super) fn corrupted(what: &str) -> StoreError {
+    pub(super) fn corrupted(reason: &str) -> StoreError {
         StoreError::Corrupted {
-            what: what.to_owned(),
+            reason: reason.to_owned(),
         }
     }
 
-    pub(super) fn invalid_entry(index: u64, what: impl Into<String>) -> StoreError {
+    pub(super) fn invalid_entry(index: u64, reason: impl Into<String>) -> StoreError {
         StoreError::InvalidEntry {
             index,
-            what: what.into(),
+            reason: reason.into(),
         }
     }
 }
@@ -85,13 +86,13 @@ impl From<rocksdb::Error> for StoreError {
     /// is parsed from the message too.
     fn from(error: rocksdb::Error) -> StoreError {
         let kind = error.kind();
-        let what = error.into_string();
+        let reason = error.into_string();
         match kind {
             rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::InvalidArgument => {
-                StoreError::Corrupted { what }
+                StoreError::Corrupted { reason }
             }
-            _ if what.contains("No space left on device") => StoreError::DiskFull { what },
-            _ => StoreError::Io { what },
+            _ if reason.contains("No space left on device") => StoreError::DiskFull { reason },
+            _ => StoreError::Io { reason },
         }
     }
 }

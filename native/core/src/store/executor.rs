@@ -1,5 +1,8 @@
-//! Executes consecutive records of one group, in log order, and collects their effects in the open
-//! apply batch.
+//! Executes consecutive records (Raft log entries) of one group, in log order. A commands record
+//! holds several *client batches*, each with one client's commands. Execution changes nothing in
+//! RocksDB: its effects are collected in memory, in the group's *open apply batch*, and are written
+//! later (see `store.rs`). The commands themselves are implemented in further `impl Executor`
+//! blocks; start at `commands.rs`.
 
 use std::ops::Range;
 
@@ -22,8 +25,8 @@ use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, Rec
 /// An apply batch that reaches this size ends after the current record.
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The largest accepted jump in revisions between records. It exceeds the jump that a restored
-/// cluster makes (ts/multiraft/log/inbound.ts).
+/// The largest accepted jump in revisions between records. It exceeds the jump of 2^32 that a
+/// cluster makes when it is restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
 /// The inputs that execution reads but does not change.
@@ -35,8 +38,8 @@ pub(super) struct ExecutionContext<'a> {
     pub(super) descriptor: &'a RangeDescriptor,
     pub(super) mode: ApplyMode,
     pub(super) limits: StoreLimits,
-    /// True while a closed apply batch is not yet written. RocksDB is stale then, and must not be
-    /// read.
+    /// True while the previous apply batch is closed but not yet written. RocksDB is stale then,
+    /// and must not be read.
     pub(super) has_unwritten_batch: bool,
 }
 
@@ -46,15 +49,15 @@ pub(super) struct Executor<'a> {
     pub(super) open_batch: &'a mut ApplyBatch,
     pub(super) result_builder: ResultBuilder,
     pub(super) budget: CostBudget,
-    /// The overlay position of the current record's first write.
+    /// The position in `open_batch.overlay` of the current record's first write.
     pub(super) record_start: usize,
-    /// The overlay position at which the imported entries of the current cross-shard command begin.
-    /// `usize::MAX` outside such a command.
+    /// During a cross-shard command, the position in `open_batch.overlay` at which the copies of
+    /// other shards' keys begin (see `txn/cross_shard.rs`). `usize::MAX` at other times.
     pub(super) imported_start: usize,
-    /// The log time of the current record.
+    /// The log time of the current record: the replicated clock, in ms, that decides expiry.
     pub(super) time: u64,
     pub(super) term: u64,
-    /// The bytes that the current record has added to the change log.
+    /// The bytes that the current record has added to the change log, which serves watches.
     pub(super) change_log_bytes: usize,
     /// A reusable buffer for building RocksDB keys.
     pub(super) key_buffer: Vec<u8>,
@@ -86,7 +89,8 @@ impl<'a> Executor<'a> {
             || self.open_batch.split.is_some()
     }
 
-    /// Executes one record. If `mode.results` is set, appends this block to `out`:
+    /// Executes one record. If `mode.wants_results` is set, appends this block, whose header has 24
+    /// bytes, to `out`:
     ///
     /// ```text
     /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
@@ -118,6 +122,7 @@ impl<'a> Executor<'a> {
         }
         let mut cluster_id = self.open_batch.applied.cluster_id;
         let next_revision = self.open_batch.applied.revision + 1;
+        // A header whose revision goes backwards or jumps too far is ignored.
         let first_revision = match header.first_revision.checked_sub(next_revision) {
             Some(0..=REVISIONS_SKIPPED_MAX) => header.first_revision,
             _ => next_revision,
@@ -221,6 +226,8 @@ impl<'a> Executor<'a> {
         Ok(count)
     }
 
+    /// Executes or rejects one client batch, whose first command has `revision`. A batch with
+    /// session 0 has no session, and is not deduplicated.
     fn execute_batch(
         &mut self,
         batch: &BatchView<'_>,

@@ -1,15 +1,17 @@
-//! Keys with a time to live.
+//! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
+//! log entry) carries.
 //!
-//! A value's header holds its expiry time. A separate small timer row lets the leader find the key
-//! when it is due (`Store::find_expired_keys`) and propose its deletion. Plain puts and deletes
-//! read nothing, so they may leave a stale timer, which is removed when it becomes due.
+//! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
+//! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
+//! deletes read nothing, so they may leave a stale timer, which is removed when it becomes due. If
+//! the key is a distributed lock, its timer row also holds the lock's state (see `locks.rs`).
 //!
 //! SAFETY: an expired key is invisible, however late it is deleted.
 //! Claim:   from the first record whose log time reaches the expiry time, every command and read
 //!          treats the key as absent.
-//! Why:     commands compare with their record's log time, and reads with their snapshot's. Both
-//!          come from the log and never decrease. The expire command compares too, so it keeps a
-//!          key that was rewritten after the search found it.
+//! Why:     commands compare the expiry time with their record's log time, and reads with their
+//!          snapshot's. Both come from the log and never decrease. The expire command makes the
+//!          same comparison, so it keeps a key that was rewritten after the leader found it.
 //! Assumes: values are read through `Executor::current` or `StoredValue::parse_if_live`.
 //! Tested:  tests/store/expiry.rs
 
@@ -33,8 +35,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Sets the expiry time and the timer of `key`, which the last write in the overlay must have
-    /// put.
+    /// Sets the expiry time and the timer of `key`. The most recent write must be a put of `key`.
     #[inline]
     pub(super) fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
         if expires_at != NEVER {
@@ -73,7 +74,9 @@ impl Executor<'_> {
         Ok(true)
     }
 
-    /// Deletes the key if it has expired, and reschedules or removes its timer.
+    /// Deletes the key if it has expired, and reschedules or removes its timer. `load_lock_state`
+    /// and `save_lock_state` do this work for every key, whether or not it is a lock. A command
+    /// with an empty key only advances log time.
     pub(super) fn expire(&mut self, key: &[u8], revision: u64) -> Result<Outcome, StoreError> {
         if key.is_empty() {
             return Ok(Outcome::DONE);

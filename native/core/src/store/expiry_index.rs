@@ -1,9 +1,13 @@
 //! An in-memory index of where a group's next keys expire.
 //!
-//! Timer rows are stored in key order, so a split divides them without copying. This index
-//! partitions the key range into spans, and holds a lower bound on the due times in each span. It
-//! only guides the search for expired keys and affects no result, so it may differ between
-//! replicas. After a restart, all timers form one span that is due immediately.
+//! Each key with a TTL has a *timer row* in RocksDB, with the time at which it is due. Timer rows
+//! are stored in key order rather than time order, so a shard split divides them without copying.
+//! This index partitions the key range into *spans*, and holds a lower bound on the due times in
+//! each span. A search (`expiry_search.rs`) *checks out* a span that is due, scans it, and checks
+//! it in with exact times.
+//!
+//! The index only guides the search and affects no result, so it may differ between replicas. After
+//! a restart, all timers form one span that is due immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -25,10 +29,12 @@ pub(super) struct ExpiryIndex {
     /// Maps each span's first key to its due time. A span ends where the next one begins.
     spans: BTreeMap<Key, u64>,
     by_due_time: BTreeSet<(u64, Key)>,
-    /// The earliest due time in the open apply batch. The next two fields hold the same for the
-    /// closed apply batch and for the spans that are checked out.
+    /// The earliest due time among the timers that are executed but not yet being written (the open
+    /// apply batch).
     open_batch_due: u64,
+    /// The earliest due time among the timers that are being written (the closed apply batch).
     on_batch_closed: u64,
+    /// The earliest due time among the spans that are checked out.
     checked_out_due: u64,
     /// The number of timers set since the last search, and in the interval before that search.
     recent_timer_counts: [usize; 2],
@@ -50,7 +56,7 @@ impl ExpiryIndex {
         index
     }
 
-    /// Returns a log time before which no timer is due.
+    /// Returns a log time (the replicated clock) before which no timer is due.
     pub(super) fn earliest_due(&self) -> u64 {
         let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
         stored
@@ -59,7 +65,8 @@ impl ExpiryIndex {
             .min(self.checked_out_due)
     }
 
-    /// Accounts for timers that were just set in the open apply batch.
+    /// Accounts for timers that were just set in the open apply batch. A timer's `revision` field
+    /// holds its due time.
     pub(super) fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()

@@ -1,5 +1,8 @@
-//! Finds keys whose timers are due, a bounded number at a time, so that the leader can propose
-//! their deletion.
+//! Finds expired keys, a bounded number at a time, so that the leader can propose their deletion.
+//! Each key with a TTL has a *timer row*, whose revision field holds the time at which it is due.
+//! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
+//! spans that may be due. All times are log time, the replicated clock that each Raft entry
+//! carries.
 
 use flatbuffers::FlatBufferBuilder;
 
@@ -9,8 +12,8 @@ use super::{ReadSnapshot, Store, StoreError};
 use crate::command::kind;
 use crate::generated::command::eraft::command as fbs;
 
-/// The target size of a span. Finding one due timer reads this many, and each span takes about a
-/// hundred bytes of memory.
+/// The target number of timers in a span. Finding one due timer scans its whole span, but each span
+/// takes about a hundred bytes of memory.
 const TIMERS_PER_SPAN: usize = 64;
 /// The limits of one search: timers read, keys found, and bytes of those keys.
 const TIMERS_SCANNED_MAX: usize = 32 * 1024;
@@ -34,8 +37,8 @@ impl Store {
     }
 
     /// Appends a `CommandBatch` of expire commands for keys that are due at the applied log time.
-    /// Appends nothing if there are none. More keys may be due as long as `earliest_expiry` has
-    /// passed. Reads from disk.
+    /// Appends nothing if there are none. If `earliest_expiry` is still in the past afterwards,
+    /// more keys may be due. Reads from disk.
     pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let slot = self
             .apply_states
@@ -91,8 +94,9 @@ impl ExpirySearch {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Collects the due keys of a span, and returns the arguments for `ExpiryIndex::check_in`.
-    /// Their spans stay due, because the proposal that deletes the keys may be lost.
+    /// Collects the due keys of a span. Returns `merged_due` and `new_spans` for
+    /// `ExpiryIndex::check_in`. A span with a collected key stays due, because the proposal that
+    /// deletes the key may be lost.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,
@@ -107,6 +111,7 @@ impl ExpirySearch {
         let end = group_rows.1.min(span_rows.1);
         let mut timers = snapshot.iterator((group_rows.0.max(span_rows.0).min(end.clone()), end));
         timers.seek_to_first();
+        // The seek counts as the scan of one full span.
         self.timers_scanned += TIMERS_PER_SPAN;
         let (mut new_spans, mut count) = (vec![(span.first.clone(), NEVER)], 0);
         while let Some((key, row)) = timers.item() {
@@ -136,6 +141,7 @@ impl ExpirySearch {
             timers.next();
         }
         timers.status()?;
+        // A span with few timers, none of them due, is merged into its predecessor.
         let is_small = count < TIMERS_PER_SPAN / 4 && new_spans[0].1 > self.time;
         Ok(if is_small {
             (new_spans[0].1, Vec::new())

@@ -1,4 +1,5 @@
-//! Exports all rows of a group, in key order, as the contents of a Raft snapshot.
+//! Exports all rows (RocksDB keys and values) of a group, in key order, as the contents of a Raft
+//! snapshot. `replace.rs` installs them on the receiver.
 
 use rocksdb::ReadOptions;
 
@@ -21,8 +22,8 @@ impl Store {
         self.read_snapshot(group).map(Export::new)
     }
 
-    /// Starts an export of the group's part of a cross-shard snapshot. Returns `None` if there is
-    /// no such part.
+    /// Starts an export of the group's part of a cross-shard snapshot, which is a point-in-time
+    /// view of several shards. Returns `None` if there is no such part.
     pub fn export_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Option<Export> {
         self.cross_shard_snapshot_for_group(snapshot_id, group)
             .map(Export::new)
@@ -52,9 +53,11 @@ impl Export {
         &self.snapshot.descriptor().key_range
     }
 
-    /// Passes rows to `visit` in key order, without their keyspace id, until `visit` returns true.
-    /// The rows cover sessions, the change log, data and timers, but not the applied position.
-    /// Returns true if the export is complete.
+    /// Passes rows to `visit` in key order, and pauses when `visit` returns true. Keys are passed
+    /// without their keyspace id, a prefix that is local to this node. The rows cover sessions, the
+    /// change log, data and expiry timers, but not the applied position.
+    ///
+    /// Returns true if the export is complete. Otherwise the next call continues with the next row.
     pub fn rows(
         &mut self,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,

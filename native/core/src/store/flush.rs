@@ -1,5 +1,7 @@
-//! Memtable flushes. RocksDB flushes when a memtable is full, and the storage engine flushes before
-//! it compacts the log.
+//! Memtable flushes. RocksDB's own WAL is disabled, so applied entries survive a crash only once
+//! they are flushed. A group's *flushed index* is the highest such log index, and its Raft log must
+//! not be compacted past it. RocksDB flushes when a memtable is full, and the storage engine
+//! (`crate::engine`) flushes before it compacts the log.
 
 use std::sync::atomic::Ordering;
 

@@ -1,9 +1,10 @@
 //! Fuzz targets for the store's row decoders, and for a small store that receives arbitrary
-//! batches, reads and snapshot rows.
+//! batches, reads and snapshot rows. Each target returns true if it accepted its input.
 //!
-//! Reaches: staged_sessions.rs change_log.rs keys.rs log_base.rs redis.rs sessions.rs
-//! group_state.rs payload.rs StoredValue::decode parse_if_live decode_session decode_applied_batch
-//! decode_applied decode_row decode_items decode_lock_requests TxnItem::decode TxnPayload::decode
+//! They cover the parsers in these files: staged_sessions.rs, change_log.rs, keys.rs, log_base.rs,
+//! redis.rs, sessions.rs, group_state.rs and payload.rs. These include StoredValue::decode,
+//! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
+//! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;

@@ -1,5 +1,5 @@
-//! The metadata rows of a group: its keyspaces, key range and applied position, and the tombstone
-//! that remains after its removal.
+//! The metadata rows of a Raft group in RocksDB: its `GroupState`, and the `Tombstone` that remains
+//! after its replica is removed from this node.
 
 use rocksdb::DB;
 
@@ -10,10 +10,13 @@ use super::{AppliedPosition, KeyRange, StoreError};
 const VERSION: u8 = 2;
 const FIXED_BYTES: usize = 62;
 
+/// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
+/// prefix of RocksDB keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupState {
-    /// The keyspace of the data and timers. Other groups may share it.
+    /// The keyspace of the data and expiry timers. Other groups may share it.
     pub(super) data_keyspace: u32,
+    /// The keyspace of client sessions and the other rows that belong to this group alone.
     pub(super) session_keyspace: u32,
     pub(super) key_range: KeyRange,
     pub(super) applied: AppliedPosition,

@@ -1,5 +1,6 @@
-//! The journal command, which numbers values consecutively in log order. Replicated state machines
-//! read their input from a journal.
+//! The journal command, which appends a value to a sequence of consecutively numbered keys.
+//! Applications that run their own state machine on eraft (`ReplicatedStateMachine`) keep its input
+//! in such a journal.
 
 use super::StoreError;
 use super::executor::Executor;
@@ -8,7 +9,8 @@ use crate::command::{Command, kind};
 
 impl Executor<'_> {
     /// Increments the counter at the command's key. Then stores the value under that key followed
-    /// by the new number, as a big-endian u64.
+    /// by the new number, as a big-endian u64. The command is rejected unless all possible numbered
+    /// keys are in this shard.
     pub(super) fn journal(
         &mut self,
         command: &Command<'_>,

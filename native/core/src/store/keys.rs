@@ -1,6 +1,11 @@
 //! The layout of RocksDB keys and values. The format is frozen: see docs/log-format.md, "State
 //! machine".
 //!
+//! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id, which separates
+//! the states of different groups, and an old state from the snapshot that replaces it. *Log time*
+//! is the replicated clock that each Raft entry carries. A *timer* schedules the expiry of a key,
+//! and the *change log* serves watches.
+//!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
 //! value  | version u8 = 1 | revision u64 LE | bytes …
@@ -11,7 +16,7 @@
 //! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
 //!              "installed" group u32             pending `LogBase`
 //!              "removed" group u32               tombstone
-//! 2 session    "b" or "l", lock id, chunk u32    imported or prepared transaction lock
+//! 2 session    "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
 //!              "h" session u64                   session
 //!              "r" session u64, sequence u64     stored results of one batch
 //!              "users"                           the cluster's users, as a value
@@ -44,7 +49,7 @@ pub(super) const USERS: &[u8] = b"users";
 pub(super) const CHANGE_LOG_HEAD: u8 = b'w';
 const CHANGE_LOG_PAGE: u8 = b'x';
 pub(super) const CHANGE_LOG_HEAD_BYTES: usize = 40;
-/// Pages are small because every apply batch rewrites the last one.
+/// Pages are small because every write of new changes rewrites the last page.
 pub(super) const CHANGE_LOG_PAGE_BYTES: usize = 4 * 1024;
 
 pub(super) type Prefix = [u8; PREFIX_BYTES];
@@ -63,7 +68,8 @@ pub(super) const fn timer_prefix(keyspace: u32) -> Prefix {
     prefix(keyspace, KIND_TIMER)
 }
 
-/// Maps an exported row key, which has no keyspace id, to its local prefix and its suffix.
+/// Maps the key of a row from a Raft snapshot, which has no keyspace id, to its prefix on this node
+/// and its suffix.
 pub(super) fn locate_exported_row(
     row: &[u8],
     data_keyspace: u32,
@@ -140,7 +146,7 @@ const STATE: [u8; 5] = *b"group";
 const LOG_BASE: [u8; 9] = *b"installed";
 const REMOVED: [u8; 7] = *b"removed";
 
-/// Returns the key suffix, after `METADATA`, of a group's `GroupState`.
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `GroupState`.
 pub(super) fn state_key(group: u32) -> [u8; 9] {
     let mut key = [0; 9];
     key[..5].copy_from_slice(&STATE);
@@ -154,7 +160,7 @@ pub(super) fn parse_state_key(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Returns the key suffix, after `METADATA`, of a group's pending `LogBase`.
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's pending `LogBase`.
 pub(super) fn log_base_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
     key[..9].copy_from_slice(&LOG_BASE);
@@ -168,7 +174,7 @@ pub(super) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Returns the key suffix, after `METADATA`, of a group's `Tombstone`.
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `Tombstone`.
 pub(super) fn tombstone_key(group: u32) -> [u8; 11] {
     let mut key = [0; 11];
     key[..7].copy_from_slice(&REMOVED);

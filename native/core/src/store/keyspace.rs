@@ -1,6 +1,6 @@
-//! Keyspaces: the numeric prefixes of RocksDB keys. A replacement state for a group is written into
-//! a new keyspace, next to the old one. Rows that no group owns any more are deleted in the
-//! background.
+//! Keyspaces: the numeric prefixes of RocksDB keys. When a Raft snapshot replaces the state of a
+//! group, it is written into a new keyspace, next to the old one. Rows (RocksDB entries) that no
+//! group owns any more are deleted in the background.
 
 use std::sync::Arc;
 
@@ -22,11 +22,12 @@ pub(super) struct Garbage {
     pub(super) keyspace: Keyspace,
     /// The range to delete, or `None` for the whole keyspace.
     pub(super) rows: Option<RowRange>,
-    /// True if the change of ownership is flushed. Until then, a crash may return the rows to their
-    /// group.
+    /// True if the write that made these rows garbage is flushed. Until then, a crash may undo that
+    /// write, and the group would need the rows again.
     pub(super) is_durable: bool,
 }
 
+/// Allocates keyspace ids, and queues garbage for deletion.
 #[derive(Default)]
 pub(super) struct Keyspaces {
     /// The highest id in use so far.
@@ -47,6 +48,7 @@ impl Keyspaces {
         self.register_existing(next.expect("keyspace ids are exhausted"))
     }
 
+    /// Queues rows for deletion. A whole keyspace supersedes its ranges that are already queued.
     pub(super) fn add_garbage(&mut self, garbage: Garbage) {
         if garbage.rows.is_none() {
             self.garbage

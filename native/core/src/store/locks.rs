@@ -1,6 +1,9 @@
-//! The client-facing distributed locks. A held lock is a key with a TTL: the holder chooses its
-//! value, and its revision is the fencing token. The holder and the wait queue are stored in the
-//! key's timer row, so a split keeps them with the key:
+//! The distributed locks that clients use; the locks of cross-shard transactions are in `txn`. A
+//! held lock is a key with a TTL: the holder chooses its value, and its revision is the fencing
+//! token. Times are log time, the replicated clock that each Raft entry carries.
+//!
+//! Every key with a TTL has a *timer row* that schedules its expiry. A lock's holder and wait queue
+//! are stored in that row, so a shard split keeps them with the key:
 //!
 //! ```text
 //! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes | expiry log time u64 |
@@ -10,8 +13,8 @@
 //!          renew or release it.
 //! Why:     a request holds the lock exactly while the key is live with the revision that the
 //!          request received. The revisions of a key only increase.
-//! Assumes: a split child continues from its parent's revision, and a restored cluster starts far
-//!          above the revision of its backup.
+//! Assumes: a shard created by a split continues from its parent's revision, and a restored cluster
+//!          starts far above the revision of its backup.
 //! Tested:  tests/store/locks.rs
 
 use super::StoreError;
@@ -27,18 +30,20 @@ const WAITERS_MAX: usize = 1_024;
 /// A random id that the client chooses. It lets a retried request keep its position in the queue.
 type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
 
-/// The state of a lock at the current record.
+/// The state of a lock at the log entry that is being executed.
 pub(super) struct LockState {
     /// The revision and expiry time of the lock's key, or `None` if the lock is free.
     key_version: Option<(u64, u64)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
     holder: Option<RequestId>,
-    /// The waiters in FIFO order, each with the log time at which its position expires.
+    /// The waiters in FIFO order. Each has the log time at which it is dropped unless it renews its
+    /// request.
     waiters: Vec<(RequestId, u64)>,
 }
 
 impl Executor<'_> {
-    /// Executes a lock, renew or unlock command.
+    /// Executes a lock, renew or unlock command. The result of lock and renew is the fencing token
+    /// if the request holds the lock. The result of unlock is 1 if the request held it.
     pub(super) fn lock(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
@@ -64,6 +69,7 @@ impl Executor<'_> {
                 self.result_builder
                     .push_outcome(Outcome::number(held_version.is_some().into()));
             }
+            // A renewal, or a retried lock command, by the current holder.
             (_, Some((token, _))) => {
                 self.update_expiry(name, expires_at)?;
                 state.key_version = Some((token, expires_at));
@@ -86,7 +92,9 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Adds the request to the queue, or extends the expiry time of its existing position.
+    /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
+    /// command's result is the position in the change log (the stream that serves watches) from
+    /// which the client watches for `LOCK_AVAILABLE`.
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state

@@ -1,4 +1,6 @@
-//! Key lookup during execution: the latest write in the overlay, or else the row in RocksDB.
+//! Key lookup during command execution. A key's value is its latest write in the *overlay*, the
+//! in-memory writes that are not in RocksDB yet, or else its row in RocksDB. Reads are charged to
+//! the cost budget of the current record (Raft log entry); see `cost.rs`.
 
 use rocksdb::DBPinnableSlice;
 
@@ -39,7 +41,8 @@ impl CurrentValue<'_> {
 
 impl<'a> Executor<'a> {
     /// Returns the current value of `key`. An expired key is absent. Fails with `Busy` if the
-    /// lookup would have to wait for the disk or for an unwritten apply batch.
+    /// lookup would have to wait for the disk in `no_slowdown` mode, or for earlier writes to reach
+    /// RocksDB.
     pub(super) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.open_batch.overlay) {
@@ -63,7 +66,8 @@ impl<'a> Executor<'a> {
         )
     }
 
-    /// Returns the timer row of `key`. Resolve the result against `open_batch.timers`.
+    /// Returns the timer row of `key`, which schedules its expiry. Pass `open_batch.timers` as the
+    /// overlay to the methods of the result.
     pub(super) fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let overlay_position = self.open_batch.timers.find(key);
         self.fetch(
@@ -73,6 +77,8 @@ impl<'a> Executor<'a> {
         )
     }
 
+    /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
+    /// from RocksDB.
     pub(super) fn fetch(
         &mut self,
         overlay_position: Option<usize>,

@@ -21,6 +21,7 @@ pub struct MemoryDisk {
     failing_writes: Arc<AtomicU32>,
     failing_flushes: Arc<AtomicU32>,
     quota: Arc<DiskQuota>,
+    /// Overrides the limit on client sessions per group, so that tests can reach it.
     sessions_max: Arc<AtomicUsize>,
 }
 

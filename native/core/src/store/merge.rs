@@ -1,10 +1,12 @@
-//! Merges all shards into one group. This runs offline, during a restore from backup or an unsafe
-//! recovery.
+//! Merges all shards into one Raft group. This runs offline, during a restore from backup or an
+//! unsafe recovery (rebuilding a cluster that has lost its quorum).
 //!
-//! The keys of all shards are written into one keyspace from the start, so the final step copies
-//! nothing. Session ids are unique only within a group, so only the sessions of the surviving group
-//! are kept. A client that retries a write from another group's session is told that the session
-//! has expired. Its write is never treated as new, or as having the wrong secret.
+//! Each shard is first loaded as a separate group, but the client keys of all shards are written
+//! into one keyspace (RocksDB key prefix), so the final step copies nothing.
+//!
+//! Session ids are unique only within a group, so only the sessions of the surviving group are
+//! kept. A client that retries a write from another group's session receives a "session expired"
+//! error. Its write is never treated as new, or as having the wrong secret.
 
 use super::keys::{
     METADATA, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key, state_key,
@@ -29,10 +31,10 @@ impl AppliedPosition {
 }
 
 impl Store {
-    /// Returns the staged state into which one shard is loaded. Its client keys go into `merged`,
-    /// and so do its sessions and users if `keeps_sessions` is set.
+    /// Returns the keyspaces into which one shard is loaded. Its client keys go into `merged`, and
+    /// so do its sessions and users if `keeps_sessions` is set.
     ///
-    /// Rows that other shards have already written in `key_range` are deleted. Those shards are
+    /// Rows that previously loaded shards have written in `key_range` are deleted. Those shards are
     /// stale: they have not applied the split that took these keys from them.
     pub fn stage_shard_for_merge(
         &self,
@@ -46,7 +48,7 @@ impl Store {
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
-            // System keys (placement) are dropped in the merge.
+            // System keys describe the placement of the old shards, and are dropped in the merge.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
@@ -61,8 +63,9 @@ impl Store {
         })
     }
 
-    /// Moves the expiry times of the group's keys from its own log time to `time`, preserving the
-    /// remaining TTLs. Only keys for which `owns_key` is true are changed.
+    /// Each shard has its own replicated clock (log time). Shifts the expiry times of the group's
+    /// keys from its clock to `time`, preserving the remaining TTLs. Only keys for which `owns_key`
+    /// is true are changed.
     fn rebase_expiry_times(
         &self,
         group: u32,
@@ -80,7 +83,7 @@ impl Store {
             batch.clear();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
-                // The timer is left unchanged. A timer that fires early is rescheduled.
+                // The key's timer row is left unchanged. A timer that fires early is rescheduled.
                 if let Some(row) = snapshot
                     .get(&data_prefix(keyspace), key)?
                     .filter(|_| owns_key(key))
@@ -122,8 +125,8 @@ impl Store {
             .unwrap_or_default();
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
-            // A stale shard still has locks and timers for keys that a split has moved to a
-            // descendant.
+            // A stale shard still has transaction locks and expiry timers for keys that a later
+            // split moved to another shard, its descendant.
             let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
             let descendants: Vec<_> = descendants
                 .filter(|descendant| key_range.contains(&descendant.start))

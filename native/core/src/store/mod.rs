@@ -1,4 +1,9 @@
-//! The key-value state machine, on RocksDB. Start reading at `store.rs`.
+//! The key-value state machine of all Raft groups on a node, on RocksDB. Start reading at
+//! `store.rs`.
+//!
+//! A *record* is an encoded Raft log entry, and a *row* is one RocksDB key with its value. Records
+//! are first *executed* in memory. Their effects form an *apply batch*, which is then *written* to
+//! RocksDB.
 //!
 //! ```text
 //! store                        one database: open, execute, write, read, scan, flush

@@ -30,14 +30,14 @@ pub enum Compression {
     Zstd,
 }
 
-/// Limits for apply and for read snapshots. The first two affect replicated results, so only tests
-/// may change them.
+/// Limits for executing commands and for the snapshots of paged scans. `sessions_max` and
+/// `delete_range_keys_max` affect replicated results, so only tests may change them.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLimits {
     pub sessions_max: usize,
     pub delete_range_keys_max: usize,
     pub read_snapshots_max: usize,
-    /// A pinned read snapshot is released after this long without use.
+    /// A snapshot that a scan has pinned is released after this long without use.
     pub read_snapshot_idle_ms: u64,
 }
 
@@ -54,8 +54,8 @@ impl Default for StoreLimits {
 
 #[derive(Clone)]
 pub struct StoreOptions {
-    /// Three quarters go to the block cache (blocks, indexes and filters), and one quarter to the
-    /// row cache.
+    /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
+    /// eraft's own `RowCache`.
     pub cache_bytes: usize,
     /// The memtable size at which a flush starts. During the flush, writes may fill another
     /// memtable of twice this size.
@@ -95,9 +95,10 @@ impl StoreOptions {
         &self,
         urgency: &CompactionUrgency,
     ) -> Result<Options, StoreError> {
-        // The crate has no setters for these two options. A flush at shutdown is unnecessary
-        // because the Raft log has the data. Blocks of deleted files are evicted at once, because
-        // they would otherwise fill the cache of a node that serves no reads.
+        // The `rocksdb` crate has no setters for these two options. A flush at shutdown is
+        // unnecessary because the Raft log has the data. `uncache_aggressiveness` evicts the blocks
+        // of deleted files at once; they would otherwise fill the cache of a node that serves no
+        // reads.
         let mut options = Options::default().get_options_from_string(
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
         )?;
@@ -118,8 +119,8 @@ impl StoreOptions {
             );
         }
         options.set_max_open_files(self.max_open_files);
-        // Opening loads few tables, so starting the default 16 threads would take longer than their
-        // work.
+        // A store has few table files to load when it opens, so starting RocksDB's default of 16
+        // threads would take longer than the loading itself.
         options.set_max_file_opening_threads(2);
         options.set_max_background_jobs(self.background_jobs);
         options.set_bytes_per_sync(MIB);
@@ -138,16 +139,17 @@ impl StoreOptions {
     }
 
     fn configure_memtables_and_levels(&self, options: &mut Options) {
-        // The storage engine flushes at `memtable_bytes`, after checking the free disk space.
-        // RocksDB's own limit is twice that, as a fallback: RocksDB does not check the space, and
-        // rejects writes for seconds after a flush fails for lack of it.
+        // The storage engine (`crate::engine`) flushes at `memtable_bytes`, after checking the free
+        // disk space. RocksDB's own limit is twice that, and is only a fallback: RocksDB does not
+        // check the space, and rejects writes for seconds after a flush finds the disk full.
         let (size, count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
             Some(_) => (self.memtable_bytes, 3),
         };
         options.set_write_buffer_size(size);
         options.set_max_write_buffer_number(count);
-        // A Bloom filter of 2% of the memtable size lets most misses skip the skip list search.
+        // With a Bloom filter of 2% of the memtable size, most lookups of absent keys avoid
+        // searching the memtable.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.02 * self.memtable_bytes as f64 / size as f64);
         options.set_level_compaction_dynamic_level_bytes(true);

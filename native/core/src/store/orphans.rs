@@ -1,5 +1,6 @@
-//! Finds rows that no group owns. They remain if the node crashes before it has deleted a replaced,
-//! discarded or removed state.
+//! Finds rows (RocksDB entries) that no Raft group owns, when the store is opened. They remain if
+//! the node crashes before it has deleted a replaced, discarded or removed state. Rows are grouped
+//! by *keyspace*, the numeric prefix of their keys; keyspace 0 holds only metadata, and is skipped.
 
 use rocksdb::DB;
 use rustc_hash::FxHashSet;
@@ -40,6 +41,8 @@ pub(super) fn find_orphans(
         let keyspace_id = u32::from_be_bytes(id_bytes);
         let next = owned.partition_point(|(from, _)| &from[..] <= key);
         let preceding = next.checked_sub(1).map(|index| &owned[index]);
+        // The row is in an owned range, in an unused keyspace, or in a gap between owned ranges. In
+        // each case, continue at the end of that range.
         let end = if let Some((_, end)) = preceding.filter(|(_, end)| key < &end[..]) {
             end.clone()
         } else if !used_keyspaces.contains(&keyspace_id) {

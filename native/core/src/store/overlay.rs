@@ -1,7 +1,9 @@
-//! The writes of an apply batch, layered over the contents of RocksDB.
+//! An in-memory layer of writes over the contents of RocksDB. It holds the writes of an *apply
+//! batch*: the log entries that have been executed, but not yet written to RocksDB.
 //!
-//! Writes are appended in log order. The last write of a key wins, and undo truncates the list. A
-//! blind put costs one push, because the key index is built lazily on the first lookup.
+//! Writes are appended in log order, and a *position* is an index into that list. The last write of
+//! a key wins, and undo truncates the list. A put that reads nothing costs one push, because the
+//! key index is built lazily on the first lookup.
 //!
 //! Keys and values are copied, because the apply batch outlives the log buffers that they come
 //! from. Borrowing would save about 20 ns per command, but would keep whole log buffers alive for a
@@ -47,10 +49,12 @@ pub(super) struct Write {
     key: Span,
     pub(super) revision: u64,
     pub(super) value: Value,
-    /// The log time at which the key expires, or `NEVER`.
+    /// The log time (replicated clock) at which the key expires, or `NEVER`.
     pub(super) expires_at: u64,
-    /// For the change log: the cause of the write, and (`is_touch`) whether only the TTL changed.
+    /// The cause that is reported to watchers (see `change_log::cause`). Zero for an ordinary
+    /// write.
     pub(super) cause: u8,
+    /// True if only the TTL changed.
     pub(super) is_touch: bool,
     /// The position of the previous write with the same key hash. Set when this write is indexed.
     previous_with_hash: u32,
@@ -61,6 +65,8 @@ pub(super) struct Overlay {
     writes: Vec<Write>,
     /// The arena that holds keys and values.
     bytes: Vec<u8>,
+    /// Values that appends have produced. Each has its own allocation, so that it can grow in
+    /// place.
     buffers: Vec<Vec<u8>>,
     /// Maps a key hash to the position of its last write among the first `indexed_count` writes.
     index: FxHashMap<u64, u32>,
@@ -93,7 +99,7 @@ impl Overlay {
         self.push(key, revision, Value::Absent);
     }
 
-    /// Puts the concatenation of `head` and `suffix`.
+    /// Puts the concatenation of `existing` and `suffix`.
     pub(super) fn put_concatenated(
         &mut self,
         key: &[u8],

@@ -1,4 +1,7 @@
-//! The state of all groups as readers see it. Its lock is held only briefly.
+//! The state of all Raft groups as readers see it: each group's key range and how far it has
+//! applied its log. It is updated after each write to RocksDB (see `writer.rs`), and its mutex is
+//! held only briefly. A group *has state* on this node once it has applied an entry or installed a
+//! snapshot.
 
 use std::sync::Arc;
 
@@ -14,12 +17,13 @@ use super::{AppliedPosition, KeyRange};
 
 #[derive(Default)]
 pub(super) struct PublishedState {
-    /// The groups that have state, or are about to execute their first record.
+    /// The groups that have state, or are about to execute their first log entry.
     pub(super) groups: FxHashMap<u32, GroupProgress>,
     pub(super) tombstones: FxHashMap<u32, Tombstone>,
-    /// The groups created by splits that `take_split_children` has not returned yet.
+    /// The groups created by splits that `Store::take_split_children` has not returned yet.
     pub(super) split_children: Vec<SplitChild>,
-    /// The groups whose applied index may be ahead of their flushed index.
+    /// The groups whose applied index may be ahead of their flushed index, which is the index that
+    /// would survive a crash.
     pub(super) unflushed: FxHashSet<u32>,
     pub(super) keyspaces: Keyspaces,
     pub(super) pending_write: Option<PendingWrite>,
@@ -49,7 +53,7 @@ pub(super) struct GroupProgress {
 }
 
 impl PublishedState {
-    /// Registers a group without state, before its first record is executed.
+    /// Registers a group without state, before its first log entry is executed.
     pub(super) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
         let keyspace = self.keyspaces.allocate();
         let descriptor = Arc::new(RangeDescriptor::new(
@@ -76,7 +80,7 @@ impl PublishedState {
         progress.map_or(AppliedPosition::default(), |progress| progress.applied)
     }
 
-    /// Publishes an apply batch that has been written to RocksDB.
+    /// Publishes the effects of a group's log entries after they have been written to RocksDB.
     pub(super) fn on_batch_written(&mut self, closed: ClosedBatch) {
         let ClosedBatch {
             group,
@@ -108,8 +112,9 @@ impl PublishedState {
         }
     }
 
-    /// Schedules the deletion of rows that a group no longer owns. If no group uses the keyspace,
-    /// all of it is deleted. `is_durable` is true if the change of ownership is flushed.
+    /// Schedules the deletion of rows that a group no longer owns. If no other group uses their
+    /// keyspace (key prefix), the whole keyspace is deleted. `is_durable` is true if the write that
+    /// made the rows obsolete is flushed.
     pub(super) fn discard_rows(&mut self, keyspace: &Keyspace, rows: RowRange, is_durable: bool) {
         let mut groups = self.groups.values();
         let is_shared = groups.any(|progress| progress.descriptor.uses_keyspace(keyspace));

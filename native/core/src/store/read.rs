@@ -1,4 +1,6 @@
-//! Point reads from one read snapshot.
+//! Point reads (gets) from one read snapshot. A caller on a latency-sensitive thread can restrict a
+//! read to memory, and repeat it on another thread if it misses. A *stored key* is a client's key
+//! with its RocksDB prefix, and a *row* is the stored value with its header.
 
 use std::borrow::Cow;
 
@@ -24,7 +26,7 @@ const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The storage tiers that a read may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadTier {
-    /// Only memtables and caches. This does no I/O, so it is safe on the JavaScript thread.
+    /// Only memtables and caches. This does no I/O, so it is safe on the Node.js event loop thread.
     Memory,
     /// Memory and disk.
     All,
@@ -91,7 +93,8 @@ impl Store {
         found
     }
 
-    /// Returns the cross-shard snapshot that the request specifies, or else `current`.
+    /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
+    /// specifies, or else `current`.
     fn snapshot_for<'v>(
         &self,
         request: &ReadRequest<'_>,
@@ -325,7 +328,7 @@ struct ReadResponse<'o> {
     no_values: bool,
     time: u64,
     snapshot: &'o ReadSnapshot,
-    /// The source of absence tokens, or `None` if the request does not want them.
+    /// The cache that issues absence tokens, or `None` if the request does not want them.
     token_source: Option<&'o RowCache>,
 }
 
@@ -345,8 +348,10 @@ impl<'o> ReadResponse<'o> {
         }
     }
 
-    /// Returns the absence token of `key` (see `RowCache::absence_token`). A locked key gets none
-    /// (zero): it may have expired here while it is still live on the coordinator.
+    /// Returns the absence token of `key`, with which a client can tell whether an absent key was
+    /// written between two reads (see `RowCache::absence_token`). Zero means no token. A key that a
+    /// cross-shard transaction has locked gets none, because it may have expired here while it is
+    /// still live on the transaction's coordinator.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
         let Some(row_cache) = self

@@ -1,4 +1,5 @@
-//! Read snapshots: a RocksDB snapshot together with the group state that it contains.
+//! Read snapshots: a RocksDB snapshot together with one Raft group's key range and applied position
+//! at that moment. All reads and scans go through one. They are unrelated to Raft snapshots.
 
 use std::sync::Arc;
 
@@ -80,7 +81,7 @@ impl ReadSnapshot {
         self.0.applied.revision
     }
 
-    /// Returns the position of the last record that the snapshot contains.
+    /// Returns the position of the last log entry that the snapshot contains.
     pub(super) fn applied(&self) -> AppliedPosition {
         self.0.applied
     }
@@ -94,7 +95,7 @@ impl ReadSnapshot {
     }
 
     /// Fails with `WrongShard` if the group does not serve the requested keys, and with `KeyLocked`
-    /// if a transaction lock blocks one of them.
+    /// if a cross-shard transaction has locked one of them.
     pub(super) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
@@ -153,9 +154,9 @@ impl ReadSnapshot {
 }
 
 impl Store {
-    /// Takes a snapshot of the group's applied state. The reads of one turn share it: keep it while
-    /// any of them is running, on any thread, and then drop it. If the group's state is replaced
-    /// later, the snapshot still sees the old state.
+    /// Takes a snapshot of the group's applied state. The reads of one event-loop iteration share
+    /// it: keep it while any of them is running, on any thread, and then drop it. If the group's
+    /// state is replaced later, the snapshot still sees the old state.
     ///
     /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
     pub fn read_snapshot(&self, group: u32) -> Option<ReadSnapshot> {

@@ -1,11 +1,13 @@
-//! Executes a Redis request as one command. `crate::redis` implements the Redis semantics, and
-//! accesses keys through this module.
+//! Executes a Redis request (one or more Redis commands, a MULTI block or a script) atomically, as
+//! one eraft command. `crate::redis` implements the Redis semantics, and accesses keys through this
+//! module's implementation of `KeyAccess`.
 //!
 //! SAFETY: an aborted request has no effects.
-//! Claim:   if a request exceeds its cost budget, or uses a key that is in another shard or outside
-//!          its ACL scope, no key changes and no message is published.
+//! Claim:   if a request exceeds its cost budget (see `cost.rs`), or uses a key that is in another
+//!          shard or that its user may not access, no key changes and no pub/sub message is
+//!          published.
 //! Why:     its writes are rolled back, and its messages are buffered until it succeeds.
-//! Assumes: a script cannot catch `Fault::Abort`.
+//! Assumes: a script cannot catch `RedisError::Abort`.
 //! Tested:  test/redis/scripts.test.ts
 
 use super::StoreError;
@@ -51,13 +53,15 @@ enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
-    /// Rolled back, because the request used an undeclared key that is locked or in another shard.
+    /// Rolled back, because the request used a key that it had not declared in a sub-command, and
+    /// that is locked or in another shard. The result's value is that key, so that the retry can
+    /// declare it.
     KeyMissing,
 }
 
 impl Executor<'_> {
     /// Executes a Redis command, and consumes its sub-commands (declared and watched keys) from
-    /// `parts`.
+    /// `sub_commands`.
     pub(super) fn execute_redis(
         &mut self,
         command: &Command<'_>,
@@ -104,7 +108,9 @@ impl Executor<'_> {
         let (status, bytes) = match result {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
-                // Watchers see only events whose key is in this group's range.
+                // Messages reach subscribers as watch events, and watchers see only events whose
+                // key is in this group's range. The fallback is the range's first valid (non-empty)
+                // key.
                 let key = if key_range.contains(command.key) {
                     command.key
                 } else {
@@ -179,6 +185,8 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+/// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget. An abort
+/// with an empty message means that the reason is in `inaccessible_key` or `store_error`.
 struct ExecutorKeys<'b, 'a> {
     executor: &'b mut Executor<'a>,
     readable: AclScope<'b>,
@@ -189,8 +197,8 @@ struct ExecutorKeys<'b, 'a> {
     /// each message.
     message_cost: usize,
     missing_key: Option<Vec<u8>>,
-    /// A local error, which must not become the command's result (safety rule 6). Execution of the
-    /// record is retried or stops.
+    /// A local error, which must not become the command's result, or replicas would diverge (safety
+    /// rule 6). The log entry is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
 }
 
@@ -250,6 +258,7 @@ impl KeyAccess for ExecutorKeys<'_, '_> {
 
     fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
         self.readable.check(prefix)?;
+        // `end` is the first key after all keys with this prefix, or empty if there is none.
         let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
         let end = last.map_or(Vec::new(), |index| {
             [&prefix[..index], &[prefix[index] + 1]].concat()

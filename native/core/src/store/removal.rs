@@ -1,13 +1,14 @@
-//! Permanently removes a replica from this node. Its group state is deleted at once, and its rows
-//! in the background.
+//! Permanently removes a replica from this node. Its metadata row (`GroupState`) is deleted at
+//! once, and its data in the background. A *tombstone* remains, so that the replica is not created
+//! again.
 //!
 //! SAFETY: a removed replica does not come back.
 //! Claim:   after a crash, the group is either unchanged, or deleted and covered by a tombstone.
-//! Why:     one flushed write deletes the group state and stores the tombstone. That flush also
-//!          persists everything that the group applied, so its split children have their own state
-//!          and no longer need its log. The log is deleted only afterwards; until then the
-//!          tombstone is marked as in progress.
-//! Assumes: the group's records are not executed or written concurrently (`ApplyQueue::exclude`).
+//! Why:     one flushed write deletes the metadata row and stores the tombstone. That flush also
+//!          persists everything that the group applied, so groups that were split off from it have
+//!          their own state and no longer need its log. The log is deleted only afterwards; until
+//!          then the tombstone is marked as in progress.
+//! Assumes: the group's log is not applied concurrently (`ApplyQueue::exclude`).
 //! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
 //!          every file operation.
 

@@ -26,7 +26,8 @@ use super::write_batch::WriteBatchBuilder;
 use super::writer::ClosedBatch;
 use super::{AppliedPosition, KeyRange, Store, StoreError};
 
-/// The keyspaces of a replacement state that is being written.
+/// A replacement state that is still being written, identified by its keyspaces. A keyspace is a
+/// numeric prefix of RocksDB keys.
 #[derive(Clone)]
 pub struct StagedState {
     pub(super) data_keyspace: Keyspace,
@@ -75,8 +76,9 @@ impl Store {
     }
 
     /// Durably makes the staged rows the state of `group`, with the given key range and applied
-    /// position. Discards the group's executed but unwritten records. `log_base` is stored until
-    /// `delete_log_base`.
+    /// position. Discards the effects of log entries that the group has executed but not yet
+    /// written. `log_base` is an encoded `LogBase`, the point at which the group's Raft log must
+    /// now begin. It is stored until `delete_log_base`.
     ///
     /// After an error, call this again, because the old state may already be lost.
     pub fn install_state(
@@ -88,8 +90,8 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // A closed apply batch may contain a split that creates this group, or a split of this
-        // group. Write it first.
+        // A pending write (a closed apply batch) may contain a split that creates this group, or a
+        // split of this group. Write it first.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed.iter().any(must_write_first) {
@@ -151,8 +153,8 @@ impl Store {
         self.reload_flushed_indexes() // the flush also persisted all other groups
     }
 
-    /// Returns the stored log bases with their groups. After a crash, the WAL may not reflect them
-    /// yet.
+    /// Returns each stored `LogBase`, encoded, with its group. After a crash, the group's Raft log
+    /// may not have been reset to it yet.
     pub fn pending_log_bases(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
         let rows = read_metadata_rows(&self.database.db)?.into_iter();
         Ok(rows
@@ -160,8 +162,8 @@ impl Store {
             .collect())
     }
 
-    /// Deletes a log base once the WAL reflects it. The deletion is not flushed, because handling a
-    /// log base twice is harmless.
+    /// Deletes a log base once the group's Raft log has been durably reset to it. The deletion is
+    /// not flushed, because handling a log base twice is harmless.
     pub fn delete_log_base(&self, group: u32) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::default();
@@ -191,6 +193,7 @@ impl Store {
         Ok(())
     }
 
+    /// Returns true if a flush is needed to reclaim the disk space.
     fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
         let _writer = self.writer.lock();
         if let Some((from, end)) = &garbage.rows {

@@ -1,5 +1,7 @@
-//! Encodes the `ResultBatch` for a client batch that was applied, rejected or recognized as a
-//! duplicate.
+//! Encodes the `ResultBatch` for a client batch (the commands that one client sent together) that
+//! was applied, rejected or recognized as a retry. `proto/command.fbs` describes the statuses.
+//! `last_sequence` is the last sequence number that the client's session has applied, or zero
+//! without a session.
 
 use rocksdb::ReadOptions;
 
@@ -17,8 +19,8 @@ pub(super) const STATUS_RESULTS_DISCARDED: u8 = 3;
 pub(super) const STATUS_WRONG_SECRET: u8 = 4;
 /// Another group serves some of the keys, or the batch's `system` flag does not match this group.
 pub(super) const STATUS_WRONG_SHARD: u8 = 5;
-/// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys that are
-/// not imported.
+/// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys of other
+/// shards that were not copied to this one first.
 pub(super) const STATUS_BLOCKED: u8 = 6;
 
 impl<'a> Executor<'a> {

@@ -1,5 +1,6 @@
-//! Collects the results of one client batch during execution: the encoded `CommandResult`s and
-//! their values.
+//! Collects the results of one client batch (the commands that one client sent together) during
+//! execution. `proto/command.fbs` describes the `CommandResult` layout, statuses and flags. A
+//! *record* is the Raft log entry that holds the batch.
 
 use super::encode::RESULT_BYTES;
 use crate::command::limits::REPLY_BYTES_MAX;
@@ -18,8 +19,9 @@ const VALUE_OMITTED: u8 = 4;
 
 /// The limit on value bytes returned by one record. Values beyond it are omitted.
 ///
-/// Batches with and without a session have separate limits. Sessions store their results, so these
-/// must be identical on a replica that does not produce results for the other batches.
+/// Batches with and without a session are counted separately. Every replica stores the results of
+/// session batches, so they must be identical everywhere. They therefore must not depend on the
+/// other batches, for which only some replicas produce results.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The status and numeric result of an operation.
@@ -48,10 +50,13 @@ impl Outcome {
 pub(super) struct ResultBuilder {
     /// False if neither the caller nor a session needs the results of this batch.
     is_enabled: bool,
+    /// The encoded `CommandResult`s.
     results: Vec<u8>,
+    /// The values that the results carry, concatenated.
     data: Vec<u8>,
     data_max: usize,
     has_session: bool,
+    /// The value bytes that the current record has returned, indexed by `has_session`.
     record_value_bytes: [usize; 2],
 }
 
@@ -67,6 +72,7 @@ impl ResultBuilder {
         self.has_session = has_session;
         self.results.clear();
         self.data.clear();
+        // 128 bytes are reserved for the fixed part of the `ResultBatch`.
         self.data_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
     }
 

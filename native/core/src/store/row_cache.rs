@@ -21,7 +21,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxBuildHasher;
 
-/// The number of write stamps. Keys are mapped to them by hash.
+/// The number of write stamps. A stamp holds the RocksDB sequence number of the last write to any
+/// key that hashes to it.
 const WRITE_STAMP_COUNT: usize = 1 << 16;
 /// The slots per bucket. One bucket fills a CPU cache line.
 const WAYS: usize = 4;
@@ -39,6 +40,7 @@ const ENTRY_HEADER_BYTES: usize = 12;
 pub(super) struct RowCache {
     write_stamps: Box<[AtomicU64]>,
     ring: Mutex<EntryRing>,
+    /// Randomizes absence tokens.
     seed: u64,
 }
 
@@ -61,6 +63,7 @@ struct Slot {
     position: u64,
     /// Zero if the slot is empty.
     length: u32,
+    /// Some bits of the key's hash, to reject most other keys without reading the entry.
     tag: u32,
 }
 
@@ -110,6 +113,7 @@ impl RowCache {
         }
         let mut hasher = DefaultHasher::new();
         (self.seed, stored_key, last_write).hash(&mut hasher);
+        // Keep 53 bits, which JavaScript represents exactly, and avoid zero.
         hasher.finish() >> 11 | 1
     }
 

@@ -1,4 +1,5 @@
-//! Paged range scans, in ascending or descending order.
+//! Paged range scans, in ascending or descending order. A scan either reads the current state for
+//! each page, or *pins* a RocksDB snapshot, so that all its pages show the same point in time.
 
 use super::encode::{ScanPageHeader, ScanPageWriter};
 use super::keys::{PREFIX_BYTES, StoredValue, USERS, range_rows};
@@ -91,8 +92,10 @@ fn page(
     if !parsed.end.is_empty() && parsed.first >= parsed.end {
         return Ok((page, false));
     }
-    // An unpinned page checks for locks only among the keys that it covers. A new pinned snapshot
-    // checks the whole range, because it must be a consistent point in time even if it is stale.
+    // Keys that a cross-shard transaction has locked may be out of date here. An unpinned scan
+    // checks for locks only among the keys of this page. A scan that pins a new snapshot checks the
+    // whole range, because all its pages must show one point in time, even if it allows stale
+    // reads.
     let check_unlocked = |first: &[u8], end: &[u8]| match parsed.snapshot {
         UNPINNED
             if descriptor

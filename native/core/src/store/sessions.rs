@@ -1,10 +1,12 @@
-//! The session table of one group, which makes retried batches apply exactly once (Raft thesis,
-//! §6.3). It is held in memory, and written atomically with the data.
+//! The client sessions of one Raft group, which make a retried batch of commands apply exactly once
+//! (Raft thesis, §6.3). The table is held in memory, and written atomically with the data.
 //!
 //! A session's id is the revision of its registration. Ids can be guessed, so each batch must also
-//! carry the secret that was registered. For each unacknowledged batch, the table holds the first
-//! revision. Results that cannot be derived from that revision are stored in RocksDB, and are read
-//! when a duplicate arrives.
+//! carry the secret that was registered.
+//!
+//! For each batch whose response the client has not acknowledged, the table holds the revision of
+//! its first command. That is enough to answer a retry of plain puts and deletes. Other results are
+//! stored in RocksDB, and are read when a retry arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
@@ -47,6 +49,7 @@ pub(super) struct Session {
     pub(super) secret_hash: u64,
     /// The sequence number of the last applied batch.
     pub(super) sequence: u64,
+    /// The client has received the results of all batches up to this sequence number.
     pub(super) acknowledged: u64,
     /// The first revision of the last batch that used the session, whether or not it was applied.
     /// It is unique among sessions.
@@ -116,7 +119,8 @@ impl SessionTable {
         Ok(table)
     }
 
-    /// Commits the staged sessions of an apply batch that is being closed.
+    /// Merges in the session changes of executed log entries, just before they are written to
+    /// RocksDB.
     pub(super) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
         for staged in staged_sessions {
             if let Some(old) = self.sessions.get(&staged.id) {

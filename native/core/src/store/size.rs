@@ -1,5 +1,5 @@
-//! Measures the live data of a group incrementally, for split checks. RocksDB's own estimate also
-//! counts deleted, overwritten and expired rows.
+//! Measures the live data of a shard incrementally, to decide whether and where to split it.
+//! RocksDB's own estimate is not used because it also counts deleted, overwritten and expired rows.
 
 use rocksdb::ReadOptions;
 

@@ -1,21 +1,22 @@
-//! Shard splits. The parent hands some or all of its keys to a child group. The rows stay in the
-//! same keyspace, so nothing is copied.
+//! Shard splits. The parent group hands some or all of its keys to a new child group. The rows stay
+//! under the same RocksDB key prefix (keyspace), so nothing is copied. A split passes through three
+//! steps:
 //!
 //! ```text
-//! execute   the split record ends the apply batch
-//! write     one write batch holds the apply batch, both group states and the child's log base
+//! execute   the split record (log entry) ends the apply batch, the group's unwritten effects
+//! write     one RocksDB write holds the apply batch, both `GroupState`s and the child's `LogBase`
 //! publish   the child becomes readable, and `take_split_children` reports it
 //! ```
 //! SAFETY: every key belongs to exactly one group at all times.
 //! Claim:   a crash leaves either the unsplit parent or both halves, and the effect of the record
 //!          depends only on the log.
 //! Why:     both group states are in one write batch. The split is validated against the key range
-//!          that the preceding records produced. Only the local creation of the child depends on
-//!          this node, where the child may already exist from a snapshot or have a tombstone. The
-//!          parent gives up the keys in either case.
+//!          that the preceding records produced. Only the creation of the child's replica depends
+//!          on this node, which may already have received the child by snapshot, or have removed
+//!          it. The parent gives up the keys in either case.
 //! Assumes: no record after a split is executed until the split is written (`Busy`). Group states
-//!          are created and deleted only under the `writer` lock, and only when no closed apply
-//!          batch could create the same group (`write_closed`).
+//!          are created and deleted only under the `writer` lock, and only after any pending write
+//!          that could create the same group has finished (`write_closed`).
 //! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
 //!          file operation.
 
@@ -90,7 +91,9 @@ impl PublishedState {
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let data_keyspace = match parent_range.has_all_keys() {
-            true => self.keyspaces.allocate(), // the child takes over the old keyspace
+            // The first split: the child takes over all client keys with their keyspace, and the
+            // parent keeps only system keys.
+            true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };
         let child_exists_or_existed =

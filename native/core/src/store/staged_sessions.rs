@@ -1,5 +1,7 @@
-//! The session changes of the open apply batch. They are layered over the `SessionTable`, and
-//! committed to it when the apply batch closes.
+//! Changes to client sessions (see `sessions.rs`) that are not yet being written to RocksDB. They
+//! belong to the group's *open apply batch*, the in-memory effects of its executed log entries.
+//! They are layered over the `SessionTable`, and committed to it when the apply batch closes. An
+//! unqualified *batch* is the commands that one client sent together.
 
 use rustc_hash::FxHashMap;
 
@@ -16,14 +18,14 @@ use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 /// The new state of a session that the apply batch has used.
 pub(super) struct StagedSession {
     pub(super) id: u64,
-    /// The number of the `Store::execute` call that last changed this session.
+    /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
     last_changed_in_call: u64,
     pub(super) secret_hash: u64,
     pub(super) evicted: bool,
     pub(super) sequence: u64,
     pub(super) acknowledged: u64,
     pub(super) last_used: u64,
-    /// The batches applied after those in the table.
+    /// The batches applied after those that the `SessionTable` has for this session.
     pub(super) added: Vec<AppliedBatch>,
     /// The results of the added batches by sequence number, in the format of
     /// `encode_stored_results`.
@@ -54,9 +56,11 @@ pub(super) enum Admission {
 #[derive(Default)]
 pub(super) struct StagedSessions {
     staged: Vec<StagedSession>,
+    /// Maps a session id to its index in `staged`.
     by_id: FxHashMap<u64, u32>,
     live_count: usize,
-    /// Every session of the table whose `last_used` is below this value is in `staged`.
+    /// The search for a session to evict resumes at this `last_used` value. All older sessions of
+    /// the table are already in `staged`.
     eviction_cursor: u64,
     undo_log: UndoLog,
 }
@@ -312,8 +316,8 @@ impl StagedSessions {
             .map(|(_, bytes)| &bytes[..])
     }
 
-    /// Appends the writes for all staged sessions and their stored results to `out`, then commits
-    /// the sessions to `table`.
+    /// Adds the writes for all staged sessions and their stored results to `write_batch`, then
+    /// commits the sessions to `table`.
     pub(super) fn close(
         mut self,
         table: &mut SessionTable,

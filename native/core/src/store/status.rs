@@ -21,9 +21,9 @@ pub struct StoreStatus {
     pub background_errors: u64,
     /// True if RocksDB has slowed down or stopped writes.
     pub stalled: bool,
-    /// The number of pinned scan snapshots and cross-shard snapshots.
+    /// The number of snapshots held open for paged scans and for reads across shards.
     pub read_snapshots: u64,
-    /// The number of sessions, or `None` if a group was busy executing records.
+    /// The number of client sessions, or `None` if a group was busy executing log entries.
     pub sessions: Option<u64>,
 }
 

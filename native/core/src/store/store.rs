@@ -1,8 +1,9 @@
-//! The `Store` type, and the first of the two steps that apply records.
+//! The `Store` type: the key-value state machine of all Raft groups on a node. It applies *records*
+//! (committed log entries) in two steps, of which this file has the first.
 //!
-//! *Execute* computes the results of records, and collects their effects in the group's open apply
-//! batch. *Write* (`Store::write_all`) closes that apply batch and writes it to RocksDB. During the
-//! write, execution continues into the next apply batch.
+//! *Execute* computes the results of records, and collects their effects in memory, in the group's
+//! *open apply batch*. *Write* (`Store::write_all`) closes that apply batch and writes it to
+//! RocksDB. During the write, execution continues into the next apply batch.
 //!
 //! SAFETY: results are returned before anything is written.
 //! Claim:   a returned result is the one that every replica computes for the record, including this
@@ -13,8 +14,8 @@
 //!          regardless of apply batch boundaries. An apply batch is written atomically with the
 //!          applied index, so a crash loses all of it, and replaying the log produces the same
 //!          results.
-//! Assumes: the storage engine passes in only records that are committed and locally durable
-//!          (safety rule 4). Results depend only on the log and the state.
+//! Assumes: the caller (`crate::engine`) passes in only records that are committed and locally
+//!          durable (safety rule 4). Results depend only on the log and the state.
 //! Tested:  `tests/store/model.rs`, with random apply batch boundaries, writes and crashes;
 //!          `tests/store/execute.rs`.
 //!
@@ -49,9 +50,10 @@ use super::{StoreError, StoreOptions};
 use crate::panics::catch_panic;
 use crate::record::RecordView;
 
-/// How far a group has applied its log. `index`, `term` and `time` (log time in ms) are those of
-/// the last record, and `revision` is the last revision assigned. `cluster_id` comes from the first
-/// no-op entry, and is all zeros until that entry is applied.
+/// How far a group has applied its log. `index`, `term` and `time` are those of the last record;
+/// `time` is log time, a replicated clock in ms that the leader stores in each record. `revision`
+/// is the last revision assigned. `cluster_id` comes from the first no-op entry, and is all zeros
+/// until that entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
     pub index: u64,
@@ -63,11 +65,12 @@ pub struct AppliedPosition {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyMode {
-    /// If true, a result is encoded for each client batch. If false, only the results that sessions
-    /// store are encoded.
+    /// If true, a result is encoded for each client's batch of commands. If false, only the results
+    /// that client sessions store for retries are encoded.
     pub results: bool,
     /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
-    /// read. This is for inline execution on a latency-sensitive thread.
+    /// read. This is for *inline* execution, on a latency-sensitive thread instead of the apply
+    /// thread.
     pub no_slowdown: bool,
 }
 
@@ -87,7 +90,8 @@ pub struct Store {
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version when the flushed indexes were last refreshed.
+    /// RocksDB's super version number, which changes with each flush, when the flushed indexes were
+    /// last refreshed.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
@@ -196,7 +200,7 @@ impl Store {
     ///
     /// The call stops early, at a record boundary, when the open apply batch is full. Check the
     /// returned index, write the apply batch, and call again with the remaining records. If
-    /// `mode.results` is set, one block per record is appended to `results` (see
+    /// `mode.wants_results` is set, one block per record is appended to `results` (see
     /// `Executor::execute_record`). These results are final, even if the later write fails.
     ///
     /// On an error, nothing has changed, including `results`:

@@ -1,4 +1,5 @@
-//! The transact command. It takes effect only if all its conditions hold and all its operations
+//! The transact command: a list of conditions followed by a list of operations, like an etcd `Txn`
+//! without an else branch. It takes effect only if all its conditions hold and all its operations
 //! succeed.
 
 use super::StoreError;
@@ -7,7 +8,8 @@ use super::results::{CONDITION_FAILED, OK, Outcome};
 use crate::command::{Command, Commands, kind};
 
 impl Executor<'_> {
-    /// Executes a transaction, and consumes its conditions and operations from `parts`.
+    /// Executes a transaction, and consumes its conditions and operations from `sub_commands`. If
+    /// an operation fails, the result's number is that operation's index.
     pub(super) fn transact(
         &mut self,
         command: &Command<'_>,
@@ -37,7 +39,7 @@ impl Executor<'_> {
         if failed_count > 0 && outcome.status == OK {
             outcome = Outcome::rejected(CONDITION_FAILED);
         } else if failed_count > 0 {
-            // The cost budget ran out before all conditions were checked.
+            // The cost budget (see `cost.rs`) ran out before all conditions were checked.
             self.result_builder
                 .discard_conditions(result_offset, data_length);
             failed_count = 0;

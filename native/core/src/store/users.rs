@@ -1,9 +1,10 @@
-//! The row that holds the cluster's users. `ts/kv` defines its contents; the store treats it as
-//! bytes with a revision.
+//! The RocksDB row that holds the cluster's user accounts. `ts/kv` defines its contents; the store
+//! treats it as bytes with a revision.
 //!
-//! Unlike the other system keys, this row is in the group's session keyspace. It can therefore
-//! exist before the first split, stays with the parent in every split, and appears in no key range
-//! and no change log.
+//! Other cluster metadata (the system keys) is stored as the data of group 1, after the first split
+//! has moved all client keys out of that group. This row is instead stored next to the group's
+//! sessions. It can therefore exist before the first split, stays with the parent in every split,
+//! and appears in no key range and no watch.
 
 use super::StoreError;
 use super::encode::ScanPageWriter;

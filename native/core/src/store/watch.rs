@@ -1,12 +1,15 @@
-//! Serves watches: builds pages from a group's change log, and from the existing keys that a
-//! watcher receives first.
+//! Serves watches. A watcher polls for *pages* of changes, which come from the group's change log:
+//! a stored byte stream in which a *position* is a byte offset (see `change_log.rs`). A watcher may
+//! also ask for the *initial keys*, the keys that already exist. They are sent in key order,
+//! interleaved with the changes, and `next_unsent_key` marks how far they have been sent.
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
-//! Claim:   a watcher that applies all pages in order has every key below `next_unsent_key` in its
-//!          state at the page's position.
-//! Why:     a page includes changes only for those keys. More initial keys are added only to a page
-//!          that reached the end of the change log, and they come from the same read snapshot.
-//! Assumes: a split ends a page, so the group still serves the range when keys are added.
+//! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
+//!          position, of every key below `next_unsent_key`.
+//! Why:     a page includes changes only for keys below `next_unsent_key`. More initial keys are
+//!          added only to a page that reached the end of the change log, and they come from the
+//!          same read snapshot.
+//! Assumes: a shard split ends a page, so the group still serves the range when keys are added.
 //! Tested:  tests/store/change_log.rs
 
 use flatbuffers::FlatBufferBuilder;
@@ -105,6 +108,7 @@ impl ChangePageBuilder<'_> {
         if next_change.kind == change::SPLIT {
             return true;
         }
+        // Bit n of `kinds` selects changes of kind n.
         let is_wanted_kind = kinds.unbounded_shr(next_change.kind.into()) & 1 == 1;
         is_wanted_kind && next_change.key >= first && is_below(end) && is_below(next_unsent_key)
     }
@@ -186,7 +190,8 @@ impl ChangePageBuilder<'_> {
     }
 }
 
-/// Reads a change log sequentially.
+/// Reads a change log sequentially. Its pages are the fixed-size rows in which the log is stored,
+/// not the pages that are sent to watchers.
 struct ChangeLogReader<'v> {
     snapshot: &'v ReadSnapshot,
     end: u64,

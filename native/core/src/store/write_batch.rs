@@ -43,6 +43,7 @@ struct SortEntry {
 }
 
 impl WriteBatchBuilder {
+    /// Starts an empty batch. A new builder needs this call too, because it reserves the header.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
@@ -109,14 +110,15 @@ impl WriteBatchBuilder {
         self.bytes.extend_from_slice(key);
     }
 
-    /// Adds the last write of each key, in key order. RocksDB inserts a sorted batch into the
-    /// memtable faster.
+    /// Adds the last write of each key in `overlay`, a list of in-memory writes, in key order.
+    /// RocksDB inserts a sorted batch into the memtable faster.
     pub(super) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);
         let bytes = overlay.memory_bytes();
         if let Err(error) = self.bytes.try_reserve(bytes) {
-            // A panic stops only the node, whereas a failed allocation would abort the process.
+            // A panic is caught and stops only this eraft node, whereas a failed allocation would
+            // abort the whole process in which it is embedded.
             panic!("cannot allocate {bytes} bytes for a write batch: {error}");
         }
         let sort_order = std::mem::take(&mut self.sort_order);

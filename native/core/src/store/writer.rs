@@ -1,5 +1,6 @@
-//! The second step of apply: closes the open apply batches of several groups, and writes them to
-//! RocksDB as one write batch.
+//! The second step of applying log entries. The first step (`Store::execute`) collects each group's
+//! effects in memory, in its *open apply batch*. This step *closes* the apply batches of several
+//! groups, writes them to RocksDB as one write batch, and *publishes* the new state to readers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,21 +20,24 @@ use super::{AppliedPosition, Store, StoreError};
 #[derive(Default)]
 pub(super) struct Writer {
     batch: WriteBatchBuilder,
-    /// The closed, unwritten apply batches whose writes are in `batch`. There is at most one per
-    /// group.
+    /// The closed, unwritten apply batches whose writes are in `write_batch`. There is at most one
+    /// per group.
     pub(super) closed: Vec<ClosedBatch>,
     /// An empty overlay, kept so that its memory is reused.
     spare_overlay: Overlay,
 }
 
+/// The part of a closed apply batch that is needed to publish it after the write.
 pub(super) struct ClosedBatch {
     pub(super) group: u32,
     pub(super) applied: AppliedPosition,
     pub(super) descriptor: Arc<RangeDescriptor>,
-    /// Set if the apply batch ends with a split.
+    /// Set if the apply batch ends with a shard split.
     pub(super) split_off: Option<SplitOff>,
-    /// The initial change log of the split child, if there is one.
+    /// The initial change log (the stream that serves watches) of the group that the split creates,
+    /// if any.
     child_change_log: ChangeLog,
+    /// The writes to expiry timers, which are added to the `ExpiryIndex` after the write.
     timers: Overlay,
 }
 
@@ -67,7 +71,7 @@ impl Store {
     }
 
     /// Closes the group's open apply batch, unless it is empty, and adds its writes to the write
-    /// batch. Later records go into a new apply batch.
+    /// batch. Later log entries go into a new apply batch.
     fn close_apply_batch(&self, group: u32, writer: &mut Writer) {
         let (old_descriptor, mut closed, overlay) = {
             let Some(slot) = self.apply_states.find(group) else {
@@ -140,6 +144,7 @@ impl Store {
         writer.spare_overlay.clear();
     }
 
+    /// Writes and publishes the closed apply batches, if there are any.
     pub(super) fn write_closed(
         &self,
         writer: &mut Writer,

@@ -186,6 +186,7 @@ impl FileSystem for MemoryFileSystem {
         let disk = self.disk.lock();
         match disk.names.get(path) {
             Some(inode) => Ok((0, *inode as u64)),
+            // Directories have no inodes here, so they all share one id.
             None if disk.dirs.contains(path) => Ok((1, 0)),
             None => Err(io::ErrorKind::NotFound.into()),
         }

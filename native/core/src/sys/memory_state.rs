@@ -49,8 +49,11 @@ enum Change {
 pub(super) struct Disk {
     pub(super) inodes: Vec<Inode>,
     pub(super) dirs: BTreeSet<PathBuf>,
+    /// The index into `inodes` of each file, by path.
     pub(super) names: BTreeMap<PathBuf, usize>,
+    /// Paths of the lock files that are held.
     pub(super) locked: BTreeSet<PathBuf>,
+    /// The faults to inject, by operation number.
     pub(super) faults: BTreeMap<u64, Fault>,
     pub(super) operation_count: u64,
     pub(super) capacity: Option<u64>,
@@ -187,6 +190,7 @@ impl Disk {
     /// See `MemoryFileSystem::crash`.
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
+        // Choose the surviving directory changes with the same modes as `Inode::surviving_content`.
         let mut names = self.durable_names.clone();
         let crash_mode = prng.below(4);
         let prefix_len = prng.below(self.pending_names.len() as u64 + 1) as usize;
@@ -262,7 +266,7 @@ impl Inode {
     }
 
     /// Returns the durable contents with a random subset of the pending changes applied. The crash
-    /// mode selects all changes (0), none (1), a prefix (2), or each change with equal probability
+    /// mode selects all changes (0), none (1), a prefix (2), or each change with probability 1/2
     /// (3).
     fn surviving_content(&self, prng: &mut Prng) -> Vec<u8> {
         let mut bytes = self.durable.clone();
@@ -276,6 +280,7 @@ impl Inode {
         for (position, change) in self.pending.iter().enumerate() {
             let sector = match change {
                 Change::Write { offset, .. } => offset / SECTOR_BYTES,
+                // Length changes are ordered as if they shared one extra sector.
                 Change::Length(_) => usize::MAX,
             };
             let survives = match crash_mode {

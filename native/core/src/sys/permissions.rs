@@ -1,6 +1,6 @@
-//! Restricts the store's files to their owner. RocksDB creates files with the process's umask,
-//! which a library must not change. So eraft restricts the directory before it contains any file,
-//! and restricts the files afterward.
+//! Makes the files of the key-value store accessible only to their owner. RocksDB creates files
+//! with the process's umask, which a library must not change. So eraft restricts the directory
+//! before it contains any file, and restricts the files afterward.
 
 use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use super::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
 
-/// How often to try opening a file while file descriptors are exhausted. Short-lived connections
-/// also use descriptors, so the condition often passes.
+/// The number of attempts to open a file while file descriptors are exhausted. Short-lived
+/// connections also use descriptors, so the shortage is often brief.
 const OPEN_ATTEMPTS_MAX: u32 = 100;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The limit for opening a directory in order to sync it. It is higher because a rename cannot be

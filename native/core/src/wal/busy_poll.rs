@@ -4,8 +4,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A wait shorter than `max_duration` adds one to the score, and a longer one subtracts
-/// `MISS_PENALTY`. The thread therefore keeps polling while at least four in five waits are short.
+/// The score estimates whether polling pays off. A wait shorter than `max_duration` adds one, and a
+/// longer one subtracts `MISS_PENALTY`. The thread polls while the score is above half of
+/// `SCORE_MAX`, which holds if at least four in five waits are short.
 const SCORE_MAX: u8 = 16;
 const MISS_PENALTY: u8 = 4;
 /// A yield that takes this long means that another thread ran. After `PREEMPTIONS_MAX` such yields,
@@ -24,7 +25,9 @@ const BACKOFF_DECAY: f32 = 0.98;
 pub struct BusyPoller {
     max_duration: Duration,
     score: u8,
+    /// The current length of the backoff, as a number of waits. See `BACKOFF_MIN`.
     backoff_waits: f32,
+    /// The number of waits left until polling resumes.
     waits_to_skip: u32,
     /// When the current wait began. `None` while the thread has work.
     idle_since: Option<Instant>,

@@ -100,6 +100,7 @@ impl WalError {
     }
 }
 
+/// Formats the end of a range of lost entries as "to N", or as "onward" if the end is unknown.
 struct RangeEnd<'a>(&'a Option<u64>);
 
 impl std::fmt::Display for RangeEnd<'_> {

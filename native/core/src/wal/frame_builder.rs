@@ -1,6 +1,10 @@
 //! Builds the next frame from queued submissions, and updates the in-memory state once the frame is
 //! durable.
 //!
+//! A frame is the unit that the WAL writes and syncs. It holds *records* (encoded log entries) and
+//! *items* (metadata): hard states, configurations, group removals, and *bases*, which make a
+//! group's log start after a snapshot's last entry.
+//!
 //! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
 //! Claim:   the recovered state never promises more than the submitter intended at some point.
 //! Why:     writing a later term or vote early only makes this replica reject more requests. A
@@ -24,6 +28,7 @@ use crate::record;
 /// The contents of one frame. The record bytes are shared with the queue, not copied.
 #[derive(Default)]
 pub struct Frame {
+    /// The encoded items.
     pub items: Vec<u8>,
     pub record_slices: Vec<(Arc<Vec<u8>>, Range<usize>)>,
     /// Total size of the items and records.
@@ -32,6 +37,7 @@ pub struct Frame {
     pub range: Option<(u32, u64, u64)>,
     several_groups: bool,
     hard_states: Vec<(u32, HardState)>,
+    /// (group, entry index, encoded configuration).
     confs: Vec<(u32, u64, Arc<[u8]>)>,
     bases: Vec<QueuedBase>,
     removed_groups: Vec<u32>,
@@ -39,6 +45,7 @@ pub struct Frame {
     complete_submissions: usize,
     /// Number of records included from the submission after the completed ones.
     partial_records: usize,
+    /// Once this frame is durable, so are all terms and votes up to this WAL sequence number.
     votes_seq: u64,
 }
 
@@ -52,7 +59,7 @@ pub enum NextFrame {
 
 /// Builds the next frame, of at most `available_bytes`, without modifying `state`. The last
 /// `reserved_bytes` of that space may hold items but no records. Only the first record may make the
-/// body exceed `bytes_max`.
+/// body exceed `soft_limit_bytes`.
 pub fn build(
     state: &State,
     available_bytes: usize,
@@ -105,7 +112,8 @@ pub fn build(
 }
 
 impl Frame {
-    /// Adds as many unwritten records of `queued` as fit. Returns their number.
+    /// Adds as many unwritten records of `submission` as fit. Returns their number. The body never
+    /// exceeds `hard_limit_bytes`, and only its first record may make it exceed `soft_limit_bytes`.
     fn add_records(&mut self, queued: &Submission, body_max: usize, bytes_max: usize) -> usize {
         let unwritten = &queued.records[queued.durable_records..];
         let mut count = 0;
@@ -131,8 +139,8 @@ impl Frame {
         count
     }
 
-    /// Adds the items that are written with the last record of `queued`. Returns false if they do
-    /// not fit.
+    /// Adds the items that are written with the last record of `submission`. Returns false if they
+    /// do not fit.
     fn add_items(&mut self, state: &State, queued: &Submission, body_max: usize) -> bool {
         // An upper bound: the frame may already contain some of these hard states.
         let hard_states_bytes = queued.commits.len() * HARD_STATE_BYTES;

@@ -1,4 +1,5 @@
-//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only.
+//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only. A frame is
+//! the checksummed unit that the WAL appends to a segment file; see `layout.rs`.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

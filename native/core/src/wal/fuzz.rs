@@ -1,6 +1,8 @@
-//! Fuzzers for the WAL's file formats.
+//! Fuzzers for the WAL's file formats. See `crate::fuzz` for how they are run.
 //!
-//! Reaches: repair_state.rs layout.rs FrameHeader::decode GroupRepairState::decode Item::decode
+//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. These are
+//! covered indirectly: repair_state.rs layout.rs FrameHeader::decode GroupRepairState::decode
+//! Item::decode
 
 use std::path::Path;
 
@@ -45,6 +47,7 @@ pub(crate) const REPAIR: Decoder =
 
 const SALT: u64 = 7;
 
+/// Runs recovery and the salvage scan on one segment. Returns true if any group was recovered.
 fn fuzz_segment(bytes: &mut [u8]) -> bool {
     fix_segment_checksums(bytes);
     let Ok(header) = SegmentHeader::decode(bytes) else {
@@ -106,7 +109,9 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-/// Recomputes all checksums of a segment, including the chain of commit checksums.
+/// Recomputes all checksums of a segment, including the chain that links its frames. The numbers
+/// are field offsets from `layout.rs`: 48 and 68 hold the previous frame's checksum, 60 the size of
+/// the body, and 64 the size of the items. Stops where the bytes run out.
 fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
     fix_leading_checksum(header);
@@ -181,6 +186,8 @@ fn sample_segments() -> Samples {
     ]
 }
 
+/// Builds a segment from (kind, items, records) triples. `fix_segment_checksums` fills in the
+/// checksums that link the frames.
 fn build_segment(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
     let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
     for (sequence, &(kind, items, records)) in (1..).zip(frames) {

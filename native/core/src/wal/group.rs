@@ -1,6 +1,10 @@
 //! The in-memory index of one group's log: the location and term of each entry, and the most recent
 //! records (the *tail*).
 //!
+//! A *record* is an encoded entry, and its *serial number* counts the records submitted since the
+//! WAL was opened. A *base* is a snapshot's last entry, after which the log starts (see
+//! `rebase.rs`). A *checkpoint* stores the state of all groups in the WAL.
+//!
 //! A group has two states. The *submitted* state includes everything that was accepted; reads and
 //! replication use it. The *persisted* state includes only durable changes; checkpoints are built
 //! from it.
@@ -13,8 +17,8 @@ use super::types::{Base, Chunk, Damage, HardState};
 /// The position of a record on disk. It takes 12 bytes, so a million retained entries cost 12 MB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// Zero if the record is not durable yet. `offset` then holds the low bits of the record's
-    /// serial number.
+    /// The segment's number. Zero if the record is not durable yet; `offset` then holds the low
+    /// bits of the record's serial number.
     pub segment: u32,
     pub offset: u32,
     pub length: u32,
@@ -31,12 +35,15 @@ struct TailEntry {
 #[derive(Clone, Debug, Default)]
 pub struct DurableState {
     pub hard_state: HardState,
+    /// (entry index, encoded configuration) of the last saved Raft configuration.
     pub conf: Option<(u64, Arc<[u8]>)>,
     /// (index, term) of the last compacted entry.
     pub compacted: (u64, u64),
     pub last_index: u64,
     pub last_term: u64,
+    /// Log time of the last entry. Log time is the replicated clock that decides key expiry.
     pub last_time: u64,
+    /// The first key-value revision that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -52,18 +59,19 @@ impl DurableState {
     }
 }
 
-/// The term and location of rewritten entries, by index.
+/// The term and location, by index, of entries that were copied out of an old segment (see
+/// `rewrite.rs`).
 pub type RewrittenEntries = BTreeMap<u64, (u64, Location)>;
 
 #[derive(Default)]
 pub struct GroupLog {
-    /// Part of the submitted state. `persisted.compacted` lags it until a queued base is durable.
+    /// Index of the last compacted entry in the submitted state. `persisted.compacted` lags behind
+    /// it until a queued base is durable.
     pub compacted_index: u64,
     pub compacted_term: u64,
     /// Locations of the entries, starting at `compacted_index + 1`.
     pub(super) entries: VecDeque<Location>,
-    /// (first index, term) of each run of entries with the same term, starting at `compacted_index
-    /// + 1`.
+    /// (first index, term) of each run of retained entries with the same term.
     pub(super) term_runs: VecDeque<(u64, u64)>,
     /// The records of the last `tail.len()` entries, in ascending order of serial number.
     tail: VecDeque<TailEntry>,
@@ -204,12 +212,12 @@ impl GroupLog {
     }
 
     /// Returns true if an overwrite or a base is queued but not durable. Recovery would then still
-    /// need entries that are no longer in `entries`.
+    /// need entries that are no longer in `locations`.
     pub fn has_pending_overwrite(&self, durable_seq: u64) -> bool {
         self.pending_bases > 0 || self.last_overwrite_seq > durable_seq
     }
 
-    /// Returns the index and location of each durable entry that has not been released.
+    /// Returns the index and location of each *live* entry: one that is durable and not released.
     fn live_entries(&self) -> impl Iterator<Item = (u64, Location)> {
         let released_count = self.released_index.saturating_sub(self.compacted_index);
         let entries = self.entries.iter().skip(released_count as usize).copied();
@@ -239,8 +247,8 @@ impl GroupLog {
         }
     }
 
-    /// Extends the log backward with `entries`, so that it starts after (`index`, `term`). Returns
-    /// false if `entries` does not cover the whole gap.
+    /// Extends the log backward with `rewritten`, so that it starts after (`index`, `term`).
+    /// Returns false if `rewritten` does not cover the whole gap.
     pub fn prepend(&mut self, index: u64, term: u64, entries: &RewrittenEntries) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
         if entries.range(missing.clone()).count() as u64 != end - index {

@@ -1,6 +1,11 @@
 //! Items: the metadata that precedes the records in a frame, such as hard states, configurations
 //! and checkpointed groups.
 //!
+//! A frame is the unit that the WAL writes and syncs, and a record is an encoded log entry. A
+//! *checkpoint* is a frame with the state of every Raft group. A *base* is a snapshot's last entry.
+//! In the table, the number before each field is its byte offset, and fields are u64 unless stated
+//! otherwise.
+//!
 //! ```text
 //! every item        0 kind u8 | 1 zero | 4 group u32 | …
 //! 1 hard state      8 term | 16 commit | 24 vote                                          32 bytes
@@ -48,21 +53,25 @@ pub struct GroupItem {
     pub next_revision: u64,
 }
 
+/// One decoded item. `group` is the id of the Raft group to which the item applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
     HardState {
         group: u32,
         state: HardState,
     },
+    /// A Raft configuration, and the index of the entry that introduced it.
     Conf {
         group: u32,
         index: u64,
         conf: &'a [u8],
     },
+    /// One group's part of a checkpoint.
     Group {
         group: u32,
         item: GroupItem,
     },
+    /// Part of a checkpoint: the segment files before this one are obsolete.
     OldestSegment {
         segment: u64,
     },

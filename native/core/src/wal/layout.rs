@@ -1,6 +1,12 @@
 //! The binary layout of segments and frames. `docs/log-format.md` documents it, and a test checks
 //! that the sizes agree.
 //!
+//! A *segment* is one file of the WAL. It holds *frames*, each written with one fsync. A frame
+//! holds *items* (metadata, see `items.rs`) and *records* (encoded log entries). Its *commit
+//! checksum*, in the trailer, shows that it was written completely, and is unrelated to Raft's
+//! commit index. The *salt* is a random value that tells current frames from stale ones in a
+//! recycled file.
+//!
 //! All integers are little-endian. Every structure starts and ends at a multiple of 8 bytes.
 
 use crate::record;

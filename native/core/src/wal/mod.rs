@@ -1,6 +1,10 @@
 //! The write-ahead log (WAL), which stores the Raft logs of all groups of a node.
 //!
-//! The caller submits batches of sealed records, hard states and configurations, and receives a WAL
+//! A *record* is one encoded log entry. Records and metadata are written in checksummed *frames*,
+//! one per fsync, to *segment* files. A *checkpoint* is a frame with the state of all groups, which
+//! allows older segments to be deleted.
+//!
+//! The caller submits batches of records, hard states and configurations, and receives a WAL
 //! sequence number for each batch. The WAL reports which sequence numbers are durable, and serves
 //! reads by group and index from memory or disk. Opening it returns the state of every group, or
 //! the exact location of a corruption.
@@ -126,8 +130,8 @@ impl Wal {
     /// Queues a batch and returns its WAL sequence number. The records are readable immediately,
     /// and are durable once `durable_seq` reaches that number.
     ///
-    /// The caller must have sealed or verified the records: this method checks their structure but
-    /// not their checksums.
+    /// The caller must have computed or verified the records' checksums: this method checks only
+    /// their structure.
     ///
     /// Errors: `InvalidBatch` (nothing is queued), `Closed`, or an earlier fatal error.
     pub fn enqueue(&self, batch: Batch) -> Result<u64, WalError> {
@@ -291,6 +295,7 @@ impl Wal {
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
+            // There is no idle timer without threads, so the timeout always counts as elapsed.
             let outcome = self.shared.writer.lock().step(&self.shared, true)?;
             Ok(outcome == StepOutcome::Progress
                 || self.shared.preallocator.lock().step(&self.shared)?)
@@ -301,9 +306,9 @@ impl Wal {
         })
     }
 
-    /// Reports whether the store has run out of disk space. While it has, the WAL deletes its spare
-    /// files to free space for the store. It prepares no full-size segments, so new entries stall
-    /// once the active segment is full.
+    /// Tells the WAL whether the key-value store has run out of disk space. While it has, the WAL
+    /// deletes its preallocated spare files to free space for the store. It prepares no full-size
+    /// segments, so new entries stall once the active segment is full.
     pub fn set_store_disk_full(&self, is_full: bool) {
         self.shared.state.lock().store_disk_full = is_full;
         self.shared.wake_preallocator.notify_all();
@@ -317,7 +322,8 @@ impl Wal {
         repair::set_repaired(&self.shared, group_id)
     }
 
-    /// Returns the values that the engine polls in every turn. Does not allocate.
+    /// Returns the values that the storage engine polls in every event-loop iteration. Does not
+    /// allocate.
     pub fn progress(&self) -> WalProgress {
         self.shared.progress()
     }
@@ -345,8 +351,8 @@ impl Wal {
         self.shared.status()
     }
 
-    /// Writes all queued batches and a final mark frame, then stops the threads. Later calls of
-    /// `submit` fail with `Closed`.
+    /// Writes all queued batches and a final empty frame that proves their durability to recovery,
+    /// then stops the threads. Later calls of `submit` fail with `Closed`.
     ///
     /// Errors: an earlier fatal error, or `Io` with `is_resource_exhausted` if the disk has no
     /// space for the queued batches.

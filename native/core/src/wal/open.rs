@@ -1,4 +1,7 @@
 //! Opens a WAL: runs recovery, deletes obsolete files, and starts a new segment.
+//!
+//! A segment is one file of the WAL, and starts with a *checkpoint*: the state of all Raft groups.
+//! It is created from a *spare*, a preallocated file (see `prealloc.rs`).
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -108,6 +111,8 @@ fn adopt_spares(
     Ok((adopted, highest))
 }
 
+/// Prepares a spare if there is none, and starts a new segment in it. Succeeds without starting one
+/// if the disk is full.
 fn begin_segment(shared: &Shared) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
         if !shared.preallocator.lock().step(shared)? {

@@ -44,8 +44,8 @@ impl SegmentOutput {
         }
     }
 
-    /// Opens `spare` for a new segment. Uses direct I/O if it is enabled and the file system
-    /// supports it.
+    /// Opens the preallocated file `spare` for a new segment. Uses direct I/O if it is enabled and
+    /// the file system supports it.
     pub fn open(shared: &Shared, spare: &Spare) -> Result<Self, WalError> {
         if shared.options.direct_io {
             match shared.fs.open(&spare.path, OpenMode::Direct) {
@@ -55,6 +55,7 @@ impl SegmentOutput {
                         direct_buffer: Some(PageBuffer::default()),
                     });
                 }
+                // The file system does not support direct I/O.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
                 Err(error) => return Err(WalError::io("open", &spare.path)(error)),
             }

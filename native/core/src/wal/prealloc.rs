@@ -68,9 +68,9 @@ impl Preallocator {
         self.partial.is_some() || !self.shrinker.is_empty()
     }
 
-    /// Performs the first of these steps that applies: recycle or delete a retired segment; zero
-    /// one chunk of a new spare; shrink a deleted file by one chunk. Returns false if there is no
-    /// work or no disk space.
+    /// Performs the first of these steps that applies: recycle or delete a retired (obsolete)
+    /// segment; zero one chunk of a new spare; shrink a deleted file by one chunk. Returns false if
+    /// there is no work or no disk space.
     pub fn step(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, spare_count, is_disk_full) = {
             let mut state = shared.state.lock();
@@ -102,8 +102,8 @@ impl Preallocator {
     /// Deletes all files that hold no records, except one small spare, so that votes can still be
     /// persisted. Returns false if there was nothing to delete.
     ///
-    /// The store has priority for disk space, because the log can only be compacted up to the index
-    /// that the store has flushed.
+    /// The key-value store has priority for disk space, because the log can only be compacted up to
+    /// the index that the store has flushed.
     fn free_space_for_store(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (retired, mut large_spares) = {
             let mut state = shared.state.lock();
@@ -132,6 +132,8 @@ impl Preallocator {
         Ok(had_work)
     }
 
+    /// Turns a retired segment into a spare if `needs_spare` is set and the file is suitable.
+    /// Otherwise deletes it.
     fn recycle(
         &mut self,
         shared: &Shared,
@@ -206,8 +208,8 @@ impl Preallocator {
         }
     }
 
-    /// Returns the size of the next spare: the preferred size divided by two for each of
-    /// `halvings`, but large enough for the next queued write.
+    /// Returns the size of the next spare: the preferred size, halved `halvings` times, but large
+    /// enough for the next queued write.
     fn next_spare_bytes(&self, shared: &Shared) -> u64 {
         let state = shared.state.lock();
         let preferred_bytes = state.next_segment_bytes(&shared.options);
@@ -267,6 +269,7 @@ impl Preallocator {
         .zero_next_chunk()
     }
 
+    /// Durably renames a fully zeroed file to a spare, and hands it to the writer.
     fn finish(&mut self, shared: &Shared, partial: PartialSpare) -> Result<(), WalError> {
         let PartialSpare {
             path: temporary,

@@ -1,4 +1,5 @@
-//! Reads records, either from memory without copying, or from disk with checksum verification.
+//! Reads records (encoded Raft log entries), either from the *tail*, the in-memory cache of recent
+//! records, or from a segment file with checksum verification.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub struct ReadRun {
 const GAP_BYTES_MAX: u32 = 4096;
 
 impl ReadRun {
+    /// Returns the offset in the segment at which the run's last record ends.
     fn end(&self) -> u32 {
         let last = self.locations[self.locations.len() - 1];
         last.offset + last.length

@@ -1,5 +1,8 @@
 //! Makes a group's log start after the last entry of a snapshot. That entry is called the *base*.
 //!
+//! The base is stored as an *item*, a piece of metadata in one of the WAL's frames (see
+//! `items.rs`). A *checkpoint* is a frame with the state of all groups.
+//!
 //! SAFETY: a base drops exactly the entries that Raft allows a snapshot to replace, both before and
 //! after a crash.
 //! Claim:   if the log contains the base entry (same index and term), the entries after it are

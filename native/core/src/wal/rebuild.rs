@@ -1,4 +1,10 @@
-//! Replays the frames of a WAL, in order, to rebuild the state of its groups.
+//! Replays the frames of a WAL, in order, to rebuild the state of its Raft groups. `recovery.rs`
+//! supplies the frames.
+//!
+//! A frame holds records (log entries) and items (metadata). A *checkpoint* frame has the state of
+//! all groups. A *base* item makes a group's log start after a snapshot's last entry. *Rewritten*
+//! entries are copies that were made so that an old segment could be deleted, so they can appear
+//! after entries with higher indexes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,6 +19,7 @@ use super::state::SegmentContents;
 use super::types::Base;
 use crate::record;
 
+/// The state of a replay in progress.
 #[derive(Default)]
 pub struct Rebuild {
     groups: BTreeMap<u32, GroupLog>,
@@ -22,13 +29,14 @@ pub struct Rebuild {
     /// them.
     rewritten: BTreeMap<u32, RewrittenEntries>,
     segment: u64,
-    /// Keyed by segment number.
+    /// A summary of the records in each segment, by segment number.
     contents: BTreeMap<u64, SegmentContents>,
     /// The sequence number and previous checksum that the next segment's header must have. `None`
     /// before the first segment.
     expected_start: Option<(u64, u32)>,
     /// False until the first checkpoint is applied. That checkpoint initializes the groups.
     has_checkpoint: bool,
+    /// Path of the segment that is being replayed, for error messages.
     path: std::path::PathBuf,
 }
 
@@ -70,6 +78,8 @@ impl Rebuild {
         self.contents.remove(&segment).unwrap_or_default()
     }
 
+    /// Applies a frame's items and then its records. `path` and `offset` locate the frame in
+    /// errors.
     pub fn apply(
         &mut self,
         path: &Path,
@@ -301,8 +311,9 @@ impl Rebuild {
         }
     }
 
-    /// Applies the compaction points that the salvage scan found in checkpoints after the intact
-    /// range. Returns the encoded `Base` items that the next checkpoint must include.
+    /// After a corruption, applies each group's compaction point (its last compacted entry) from
+    /// `repair_state`, which may come from a checkpoint beyond the corruption. Returns the encoded
+    /// `Base` items that the next checkpoint must include.
     pub fn apply_salvaged_bases(&mut self, repair_state: &RepairState) -> Vec<u8> {
         let mut items = Vec::new();
         for GroupRepairState { group, base, .. } in &repair_state.groups {

@@ -1,6 +1,10 @@
 //! Recovers the state of every group when the WAL is opened, or reports the exact location of a
 //! corruption. Its only write is to overwrite the last frame with identical bytes.
 //!
+//! The WAL's files (*segments*) hold checksummed *frames*. Each segment starts with a *checkpoint*
+//! frame, the state of all groups, and is renamed into place once that frame is durable. A *seal*
+//! frame ends a segment that has a successor.
+//!
 //! | State of the newest segment                    | Conclusion                                                  |
 //! |------------------------------------------------|-------------------------------------------------------------|
 //! | invalid header or first checkpoint             | corrupted: both were durable before the file was renamed    |
@@ -48,8 +52,9 @@ struct SegmentFile {
     header: SegmentHeader,
 }
 
-/// Recovers from the given segments, which must be in ascending order. If there is a repair state
-/// and no segment was created since the repair, reads only the intact range.
+/// Recovers from the given segments, which must be in ascending order. `repair_state` exists after
+/// a corruption. If no segment was created since then, only the frames before the corruption are
+/// read.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -95,6 +100,7 @@ pub fn recover(
     }
     segment_files.push(newest);
     let mut segments = BTreeMap::new();
+    // The (offset, sequence number, previous checksum) after the last recovered frame.
     let mut end = None;
     for (position, segment_file) in segment_files.iter().enumerate() {
         let next = segment_files.get(position + 1).map(|next| &next.header);
@@ -288,7 +294,7 @@ enum ScanEnd {
     LastFrame,
 }
 
-/// Replays the frames of one segment into `rebuild`.
+/// Replays the frames of one segment into `replayer`.
 fn read_frames<'a>(
     segment_file: &SegmentFile,
     bytes: &'a [u8],

@@ -71,7 +71,8 @@ pub fn publish(state: &mut State, group_id: u32) {
     }
 }
 
-/// Removes the group from the repair state. Blocks until the change is durable.
+/// Removes the group from the `RepairState`, the file that lists the groups affected by a
+/// corruption. Blocks until the change is durable.
 pub fn clear_damage(shared: &Shared, group_id: u32) -> Result<(), WalError> {
     let mut guard = shared.repair_state.lock();
     let Some(repair_state) = guard.as_ref() else {

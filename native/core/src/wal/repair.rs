@@ -1,6 +1,11 @@
 //! Opens a corrupted WAL with the frames that precede the corruption, and reports what each group
 //! may have lost.
 //!
+//! The *intact range* is the chain of valid frames before the corruption. The *salvage scan*
+//! (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The affected segment files
+//! are *quarantined*: set aside under another name. The *repair state* (`repair_state.rs`) is the
+//! file that records these results.
+//!
 //! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
 //! it may have lost other votes and entries.
 //! Claim:   (1) Each group's recovered log equals its log at some earlier time, minus the entries
@@ -193,6 +198,7 @@ fn intact_range(
         let next = next.filter(|next| next.segment == number + 1);
         let bytes = segment.bytes(fs)?;
         let mut scan = FrameScanner::new(&bytes, header);
+        // Advance over valid frames, up to a seal or the start of the next segment.
         while next.is_none_or(|next| scan.sequence < next.first_sequence)
             && scan
                 .next_frame()
@@ -318,8 +324,9 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
     file.sync().map_err(WalError::io("sync", to))
 }
 
-/// Recovers the WAL, and repairs it if it is corrupted and `groups` is not empty. Also returns the
-/// repair state, if any.
+/// Recovers the WAL, and repairs it if it is corrupted and `required_groups` is not empty (see
+/// `WalOptions::repair_groups`). `repair_id` makes the names of quarantined files unique. Also
+/// returns the repair state, if any.
 pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,

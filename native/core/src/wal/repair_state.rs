@@ -1,9 +1,9 @@
 //! The repair state of a corrupted WAL, stored in the file `damage`. It records which part of the
-//! WAL is intact, which segments are quarantined, and which votes and entries each group may have
-//! acknowledged.
+//! WAL is intact, which segments are quarantined (set aside under another name), and which votes
+//! and entries each group may have acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
-//! repaired. A healthy WAL does not have this file.
+//! repaired. A healthy WAL does not have this file. The number before each field is its byte offset:
 //!
 //! ```text
 //!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 quarantined
@@ -53,7 +53,7 @@ pub struct IntactRange {
     pub last_checksum: u32,
 }
 
-/// The salvaged state of one group.
+/// The state of one group, as far as it could be read from the corrupted WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRepairState {
     pub group: u32,

@@ -5,7 +5,8 @@ use super::items::GroupItem;
 use super::types::{DurableGroup, GroupState, GroupStatus};
 
 impl GroupLog {
-    /// Returns the group's item for a checkpoint with the given compaction point.
+    /// Returns the group's item for a checkpoint, the WAL frame that stores the state of all
+    /// groups. The argument identifies the group's last compacted entry.
     pub fn checkpoint_item(&self, (compacted_index, compacted_term): (u64, u64)) -> GroupItem {
         GroupItem {
             hard_state: self.persisted.hard_state,

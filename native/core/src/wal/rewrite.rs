@@ -1,6 +1,10 @@
 //! Copies live records from the oldest segment to the end of the WAL, so that the segment can be
 //! deleted.
 //!
+//! A segment is one file of the WAL, and a record is an encoded log entry. A record is *live* until
+//! the caller *releases* it with `Wal::compact`; all other records are *garbage*. *Rotation* is the
+//! switch to a new segment.
+//!
 //! All groups share the WAL. A group that is idle, or that retains entries for an unreachable
 //! follower, could pin old segments with only a few records. So when most of the WAL is garbage,
 //! the live records of the oldest segment are rewritten. Rewriting starts after each rotation, and
@@ -11,7 +15,7 @@
 //! Claim:   rewriting does not change which entries a group has after a crash.
 //! Why:     a segment is released only after the copies are durable. The copies are stored in
 //!          `Rewrite` frames, whose records never overwrite entries during recovery (see
-//!          `Rebuild`). Frames are written one at a time, so if an entry is overwritten while it is
+//!          `rebuild.rs`). Frames are written one at a time, so if an entry is overwritten while it is
 //!          being copied, the new entry follows the copy in the WAL and wins.
 //! Assumes: a group is not rewritten while an overwrite or a base for it is queued. Until that is
 //!          durable, recovery needs the old entries, which the submitted state no longer lists.
@@ -102,7 +106,8 @@ pub fn plan(
         batch.runs.push((group_id, runs));
         batch.finished_groups.push((group_id, group.released_index));
     }
-    // If no group finished, the segment is pinned only by a queued base.
+    // If no group finished, the segment is pinned only by a queued `Wal::rebase`, and copying does
+    // not help.
     (!batch.finished_groups.is_empty()).then_some(batch)
 }
 

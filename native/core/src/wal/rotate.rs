@@ -1,4 +1,8 @@
-//! Segment rotation: switches the writer to a new segment.
+//! Segment rotation: switches the writer to a new segment, the next file of the WAL.
+//!
+//! The new segment is made from a *spare* (a preallocated file), and its first frame is a
+//! *checkpoint* (the state of all Raft groups). The old segment ends with a *seal* frame, which
+//! shows that it has a successor.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -67,8 +71,8 @@ impl Writer {
         };
         self.publish_segment(shared, path, &spare, (oldest_segment, &compaction));
         self.rewrite = RewriteState::Due;
-        // The first checkpoint needs no mark frame: recovery always treats an invalid one as
-        // corruption.
+        // The first checkpoint needs no later frame to prove its durability (see
+        // `FrameKind::Mark`): recovery always treats an invalid one as corruption.
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
             let (segment, sequence, previous_checksum, _) = saved_position;

@@ -1,6 +1,10 @@
 //! The salvage scan. It reads the bytes after a corruption to find the highest index, term and vote
 //! that each group once stored. Salvaged entries never become part of the log.
 //!
+//! The WAL consists of numbered *frames*, which hold *records* (log entries) and *items* (metadata
+//! such as hard states); see `layout.rs`. A group's result is *exact* if the scan cannot have
+//! missed anything that the group acknowledged. Otherwise it is only a lower bound.
+//!
 //! SAFETY: `Damage::is_exact` is set only if the result covers every vote and entry that the group
 //! has acknowledged.
 //! Claim:   if `is_exact` is set, the term and vote are those of the last durable hard state, and
@@ -65,12 +69,15 @@ pub struct SalvageScan {
     pub latest_checkpoint: Option<Checkpoint>,
     /// Configurations by group and index.
     pub confs: BTreeMap<u32, BTreeMap<u64, Vec<u8>>>,
+    /// Groups whose salvaged term and vote are known to be the latest.
     exact_votes: GroupSet,
+    /// Groups whose salvaged last index is known to cover all durable entries.
     exact_indexes: GroupSet,
     /// Sequence number of the next expected frame.
     sequence: u64,
     /// True if the last frame found was a seal, which means that another segment must follow.
     sealed: bool,
+    /// The salts of the WAL's segments. A frame with another salt is left over in a recycled file.
     salts: BTreeSet<u64>,
 }
 
@@ -98,6 +105,7 @@ impl SalvageScan {
         self.sealed || self.sequence > sequence
     }
 
+    /// Returns true if the group cannot have acknowledged a vote or an entry that the scan missed.
     pub fn is_exact(&self, group: u32) -> bool {
         self.exact_votes.contains(group) && self.exact_indexes.contains(group)
     }
@@ -114,6 +122,7 @@ impl SalvageScan {
         // True while the position may be in the body of a corrupted frame. Records elsewhere may be
         // left over from before the file was recycled, and are ignored.
         let mut in_frame_body = true;
+        // Frames and records are aligned to 8 bytes, so unreadable bytes are skipped 8 at a time.
         let mut position = offset;
         while position + 8 <= bytes.len() {
             let rest = &bytes[position..];
@@ -136,8 +145,9 @@ impl SalvageScan {
         }
     }
 
-    /// Ends the scan. `is_tail_complete` is true if the newest segment has a valid header and its
-    /// full length. If frames may be missing at the end of the WAL, all groups become inexact.
+    /// Ends the scan. `intact_end_sequence` is the sequence number of the first corrupted frame.
+    /// `is_tail_complete` is true if the newest segment has a valid header and its full length. If
+    /// frames may be missing at the end of the WAL, all groups become inexact.
     pub fn finish(&mut self, intact_end_sequence: u64, is_tail_complete: bool) {
         if !is_tail_complete || self.sealed || self.sequence == intact_end_sequence {
             self.exact_votes.clear();
@@ -187,6 +197,8 @@ impl SalvageScan {
             }
             None => {}
         }
+        // The frame has records, but its header does not name a single group, so any group may have
+        // lost entries.
         if header.body_bytes > header.items_bytes
             && header.first_index == 0
             && header.kind != FrameKind::Rewrite
@@ -257,6 +269,7 @@ impl SalvageScan {
         let Ok(view) = record::parse(bytes) else {
             return Some(unverified.bytes().len());
         };
+        // A record from a corrupted frame raises the last index, but does not make it exact.
         let was_exact = self.exact_indexes.contains(view.header().group);
         self.observe_record(&view.header());
         if !was_exact {

@@ -1,4 +1,6 @@
-//! Iterates over the frames of one segment and verifies each of them.
+//! Iterates over the frames of one WAL segment and verifies each of them. Frames form a chain: each
+//! has the next sequence number and stores the checksum of its predecessor. A *seal* is the frame
+//! that ends a segment. See `layout.rs` for the format.
 
 use super::layout::{
     FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, VerifiedFrame, verify_frame,
@@ -22,7 +24,7 @@ pub struct FrameScanner<'a> {
     pub last_frame_offset: usize,
     /// Sequence number of the next expected frame.
     pub sequence: u64,
-    /// Commit checksum of the last scanned frame.
+    /// Checksum of the last scanned frame.
     pub previous_checksum: u32,
 }
 
@@ -43,6 +45,7 @@ impl<'a> FrameScanner<'a> {
         }
     }
 
+    /// Returns false for a stale frame from an earlier use of a recycled file.
     fn belongs_to_segment(&self, header: &FrameHeader) -> bool {
         header.salt == self.segment_header.salt && header.segment == self.segment_header.segment
     }
@@ -88,6 +91,7 @@ impl<'a> FrameScanner<'a> {
             self.belongs_to_segment(header) && header.synced_sequence >= self.sequence
         };
         let rest = self.bytes.get(self.offset..).unwrap_or_default();
+        // Frames start at multiples of 8 bytes.
         let positions = (0..rest.len()).step_by(8);
         positions
             .filter_map(|position| FrameHeader::decode(&rest[position..]))

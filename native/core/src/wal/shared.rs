@@ -20,6 +20,7 @@ pub struct Shared {
     pub fs: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     pub options: WalOptions,
+    /// See `Wal::open`.
     pub notify: Arc<dyn Fn() + Send + Sync>,
     pub state: Mutex<State>,
     /// True if `state.failure` is set. Callers check it very often, so it must be readable without
@@ -38,8 +39,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Takes a spare file that is large enough for the next queued write. Smaller spares found on
-    /// the way are retired.
+    /// Takes a preallocated spare file that is large enough for the next queued write. Smaller
+    /// spares found on the way are queued for deletion.
     pub fn take_spare(&self) -> Option<Spare> {
         let mut state = self.state.lock();
         let min_bytes = state.min_segment_bytes().min(self.options.segment_bytes);
@@ -140,6 +141,7 @@ impl Shared {
 /// different updates.
 #[derive(Default)]
 pub struct SyncStats {
+    /// Start time of the fsync in progress. Zero if there is none.
     pending_since: AtomicU64,
     count: AtomicU64,
     micros: AtomicU64,

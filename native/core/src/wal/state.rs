@@ -1,5 +1,10 @@
-//! The mutable state that the WAL's threads share under one lock: groups, the submission queue,
-//! segments and errors.
+//! The mutable state that the WAL's threads share under one lock: Raft groups, the submission
+//! queue, segments and errors.
+//!
+//! Segments are the WAL's files. They hold frames, which contain records (log entries) and items
+//! (metadata). A *checkpoint* is a frame with the state of all groups. Entries are *released* when
+//! the caller no longer needs them. Once all entries of a segment are released and a checkpoint has
+//! recorded that, the segment is *retired*: queued for recycling or deletion.
 //!
 //! The lock is held only for bookkeeping, never during a system call or while records are copied.
 
@@ -64,7 +69,8 @@ pub struct QueuedRecord {
     pub length: u32,
 }
 
-/// A base that is not durable yet. See `rebase.rs`.
+/// A base that is not durable yet. A base is a snapshot's last entry, after which the group's log
+/// starts; see `rebase.rs`.
 #[derive(Clone, Copy)]
 pub struct QueuedBase {
     pub group: u32,
@@ -89,6 +95,7 @@ pub struct Submission {
     pub durable_records: usize,
     /// (group, commit index) pairs. They are written in the same frame as the last record.
     pub commits: Vec<(u32, u64)>,
+    /// (group, entry index, encoded Raft configuration).
     pub confs: Vec<(u32, u64, Arc<[u8]>)>,
 }
 
@@ -103,7 +110,6 @@ pub struct CachedBatch {
 /// The (index, term) of each group's last compacted entry.
 pub type CompactionPoints = BTreeMap<u32, (u64, u64)>;
 
-/// The shutdown mode.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Closing {
     /// Write the queued submissions, then stop.
@@ -124,13 +130,16 @@ pub struct State {
     pub queued_bytes: usize,
     /// The last assigned WAL sequence number.
     pub last_seq: u64,
+    /// All submissions up to this WAL sequence number are durable.
     pub durable_seq: u64,
+    /// All terms and votes up to this WAL sequence number are durable.
     pub durable_votes_seq: u64,
     /// Serial number of the last submitted record.
     pub last_serial: u64,
     pub segments: BTreeMap<u64, SegmentEntry>,
     /// Bytes after the last recovered frame. They are truncated at the next rotation.
     pub recovered_unused_bytes: u64,
+    /// Obsolete segments that the preallocator has yet to recycle or delete.
     pub retired: VecDeque<Arc<Segment>>,
     pub spares: Vec<Spare>,
     /// True while the writer thread waits for a spare.
@@ -219,7 +228,7 @@ impl State {
         assert_eq!(
             self.conf_items_bytes,
             self.sum_conf_item_bytes(),
-            "conf_items_bytes must equal the sum over all groups"
+            "total_conf_item_bytes must equal the sum over all groups"
         );
         let mut bytes = Vec::with_capacity(self.checkpoint_bytes());
         bytes.extend_from_slice(&self.repair_items);
@@ -334,8 +343,8 @@ impl State {
                 + items::BASE_BYTES
                 + items::REMOVE_GROUP_BYTES
         });
-        // Space for the first checkpoint, the reserved checkpoint, a mark frame, the seal and the
-        // next frame.
+        // Space for the first checkpoint, a second one that releases old segments, the empty mark
+        // and seal frames (see `FrameKind`), and the next frame.
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES

@@ -1,4 +1,6 @@
-//! Validates and queues submitted batches. A batch is accepted or rejected as a whole.
+//! Validates and queues the batches that are submitted to the WAL. A batch holds records (encoded
+//! log entries), hard states and configurations of any number of Raft groups, and is accepted or
+//! rejected as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +22,8 @@ pub struct ParsedBatch {
     batch: Batch,
 }
 
-/// Splits a batch into records. Checksums are not verified, because the caller has already sealed
-/// or verified the records.
+/// Splits a batch into records. Checksums are not verified, because the caller has already computed
+/// or verified them.
 pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut records = Vec::new();
     let mut terms = Vec::new();
@@ -107,7 +109,8 @@ pub fn enqueue(
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
         let existing = state.groups.entry(group).or_default();
-        // The caller may have built this hard state before it learned of a new base.
+        // The caller may have built this hard state before a snapshot raised the commit index (see
+        // `Wal::rebase`).
         hard_state.commit = hard_state.commit.max(existing.base_index);
         let submitted = &mut existing.submitted;
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
@@ -149,6 +152,7 @@ pub fn enqueue(
     Ok(wal_seq)
 }
 
+/// Checks that each record continues its group's log, or validly overwrites a suffix of it.
 fn check_records(
     state: &State,
     records: &[QueuedRecord],
@@ -179,6 +183,7 @@ fn check_records(
         if index == 0 {
             return reject("the entry index must be at least 1");
         }
+        // The term of the preceding entry, or `None` if the record cannot be placed at `index`.
         let previous_term = match (last_entries.get(&group), state.groups.get(&group)) {
             (Some(&(last_index, term)), _) if index == last_index + 1 => Some(term),
             (Some(_), _) => return reject("the record indexes are not consecutive"),
@@ -228,8 +233,9 @@ fn check_hard_states(
     Ok(())
 }
 
-/// Rejects a batch that would make a checkpoint larger than an eighth of a segment. Every segment
-/// must fit its first checkpoint, a second one that releases old segments, and a record.
+/// Rejects a batch that would make a checkpoint (the frame that holds the state of all groups)
+/// larger than an eighth of a segment file. Every segment must fit its first checkpoint, a second
+/// one that releases old segments, and a record.
 pub fn check_checkpoint_size(
     state: &State,
     batch: &Batch,

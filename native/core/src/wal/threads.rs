@@ -1,5 +1,6 @@
-//! The WAL's two background threads: the writer and the preallocator. Without threads, `Wal::step`
-//! runs the same steps.
+//! The WAL's two background threads. The writer appends and syncs frames. The preallocator prepares
+//! *spares*, the files that become the next segments, and disposes of *retired* (obsolete)
+//! segments. Without threads, `Wal::step` runs the same steps.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use super::shared::Shared;
 use super::state::Closing;
 use super::writer::StepOutcome;
 
-/// After this much idle time, the writer appends a mark frame.
+/// After this much idle time, the writer appends an empty frame, which proves to recovery that the
+/// previous frame was durable (`FrameKind::Mark`).
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// The pause between two chunks when a file is zeroed or shrunk, unless the writer is waiting for a
 /// spare.
@@ -74,6 +76,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
                 return Ok(());
             }
             StepOutcome::Idle if draining && idle => return Ok(()),
+            // Skip the timeout when closing, so that the next step writes the final mark frame.
             StepOutcome::Idle if draining => true,
             StepOutcome::Blocked if state.write_blocked => {
                 shared.wake_writer.wait_for(&mut state, DISK_FULL_RETRY);

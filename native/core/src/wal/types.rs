@@ -1,4 +1,8 @@
 //! The WAL's public types: options, batches, recovered state and status.
+//!
+//! The WAL stores the logs of all Raft groups of a node. A *record* is one encoded log entry.
+//! Records are written in checksummed *frames* to *segment* files. A `ConfState` is a group's Raft
+//! configuration.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -88,8 +92,9 @@ pub struct Batch {
     /// (group, entry index, encoded `ConfState`). Only the latest configuration of each group is
     /// kept.
     pub confs: Vec<(u32, u64, Vec<u8>)>,
-    /// Concatenated sealed records. Each group's records must have consecutive indexes. If the
-    /// first index already exists in the log, that entry and all later ones are replaced.
+    /// Concatenated records with valid checksums. Each group's records must have consecutive
+    /// indexes. If the first index already exists in the log, that entry and all later ones are
+    /// replaced.
     pub records: Vec<u8>,
 }
 
@@ -98,9 +103,9 @@ pub struct Batch {
 pub struct Base {
     pub index: u64,
     pub term: u64,
-    /// The entry's log time.
+    /// The entry's log time: the replicated clock that decides key expiry.
     pub time: u64,
-    /// The first revision that the next entry may use.
+    /// The first key-value revision that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -111,8 +116,9 @@ pub struct Damage {
     pub description: String,
     /// The highest index found, before or after the corruption.
     pub highest_index: u64,
-    /// The highest term found. The recovered hard state has at least this term and its vote.
+    /// The highest term found. The recovered hard state has at least this term.
     pub highest_term: u64,
+    /// The vote in `highest_term`, or zero if none was found.
     pub highest_term_vote: u64,
     /// True if the group cannot have acknowledged an entry or cast a vote beyond these values,
     /// because intact frames after the corruption confirm them. If false, the values are only lower

@@ -1,6 +1,10 @@
 //! The WAL's single writer, which appends frames to the active segment. `rotate.rs` implements the
 //! switch to a new segment.
 //!
+//! A *frame* is the unit of writing and syncing, and a *segment* is one file of the WAL. Besides
+//! submitted batches, the writer writes checkpoints, rewrites, marks and seals; `FrameKind`
+//! explains each of them.
+//!
 //! SAFETY: at most one frame is written but not yet synced.
 //! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
 //! Why:     every write is followed by an fsync, and the next write starts only after that fsync
@@ -71,10 +75,10 @@ pub struct Writer {
     pub segment: u64,
     /// Sequence number of the next frame.
     pub sequence: u64,
-    /// Commit checksum of the last frame.
+    /// Checksum of the last frame, which the next frame's header repeats.
     pub previous_checksum: u32,
-    /// True if no later frame proves that the last frame is durable. A mark frame is then written
-    /// when the WAL is idle.
+    /// True if no later frame proves that the last frame is durable. An empty *mark* frame is then
+    /// written when the WAL is idle.
     pub needs_mark: bool,
     /// True if the last step failed from resource exhaustion.
     pub is_exhausted: bool,
@@ -85,7 +89,8 @@ pub struct Writer {
 
 impl Writer {
     /// Performs one step. In order of priority, it rewrites old records if that is due, writes
-    /// queued submissions, releases segments, or writes a mark frame if `idle` is set.
+    /// queued submissions, releases obsolete segments, or writes a mark frame if
+    /// `idle_timeout_elapsed` is set.
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
     /// `Blocked`, and the next step retries.
@@ -262,7 +267,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Writes one frame into the active segment and syncs it.
+    /// Writes one frame into the active segment and syncs it. `index_range` is the (group, first
+    /// index, last index) of the records, if they all belong to one group.
     pub fn write_frame(
         &mut self,
         shared: &Shared,

@@ -15,7 +15,7 @@ use crate::support::engines::*;
 #[derive(Default)]
 struct Observed {
     uid: Option<u64>,
-    /// True once `set_member_known` has returned.
+    /// True once `mark_initialized` has returned.
     member_known: bool,
     term: u64,
     /// The last log index reported as durable. The next two fields hold the last submitted and the

@@ -242,7 +242,7 @@ fn a_panic_during_execution_becomes_an_error_for_that_record() {
         .execute(GROUP, &mut records, WITH_RESULTS, &mut results);
     let Err(StoreError::InvalidEntry {
         index: 2,
-        what: message,
+        reason: message,
     }) = outcome
     else {
         panic!("{outcome:?}")

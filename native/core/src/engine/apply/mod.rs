@@ -23,12 +23,12 @@
 //! SAFETY: reads see only written entries, and every executed entry is eventually written.
 //! Claim:   when `group.applied` is n, a read sees all entries up to n and no later ones.
 //! Why:     only the holder of the write permit advances `applied`, after the store's write has
-//!          succeeded. After a failed write the sealed apply batch stays in the store and the
+//!          succeeded. After a failed write the apply batch stays in the store and the
 //!          request stays in the queue, so the apply thread retries until it succeeds or the engine
 //!          fails. The log is compacted only up to the flushed index, which never exceeds
 //!          `applied`.
-//! Assumes: the store writes sealed apply batches in order; `Store::write` writes everything that
-//!          was executed before the call.
+//! Assumes: the store writes apply batches in order; `Store::write_all` writes everything that was
+//!          executed before the call.
 //! Tested:  tests/engine/execute.rs.
 
 mod queue;
@@ -46,9 +46,9 @@ use super::completions::CompletionQueues;
 use super::core::{Core, Group};
 use super::error::EngineError;
 
-/// Limit on the total size of all groups' open apply batches. At the limit, execution waits until
-/// the largest batch is written. Excluded groups do not count: they cannot be written now and must
-/// not block the others.
+/// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
+/// until the largest batch is written. Suspended groups (see `ApplyQueue::suspend`) do not count:
+/// they cannot be written now and must not block the others.
 const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Executing is much cheaper than writing, so its inline limit is this many times
 /// `inline_bytes_max`.
@@ -79,8 +79,8 @@ pub(crate) fn execute(
 /// pending writes of other groups.
 ///
 /// If `is_urgent`, a caller is waiting, so the work is done inline when it is cheap. Non-urgent
-/// work starts at the next `ApplyQueue::interrupt`, which is called once per turn for all groups:
-/// every wake-up of the apply thread takes CPU time from the busy threads.
+/// work starts at the next `ApplyQueue::wake_thread`, which is called once per event-loop iteration
+/// for all groups, because every wake-up takes CPU time from the busy threads.
 ///
 /// @throws ERAFT_BAD_REQUEST in the same case as `execute`
 pub(crate) fn apply(
@@ -180,8 +180,8 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
     bytes <= bytes_max && last == job.to
 }
 
-/// Returns the group that must be written before execution continues, if the open apply batches
-/// have reached `UNWRITTEN_BYTES_MAX`.
+/// Returns the group that must be written before execution continues, if the unwritten apply
+/// batches have reached `UNWRITTEN_BYTES_MAX`.
 fn group_to_write_first(core: &Core) -> Option<u32> {
     let excluded = core.apply_queue.excluded();
     let is_full = core.store.open_bytes_excluding(&excluded) >= UNWRITTEN_BYTES_MAX;

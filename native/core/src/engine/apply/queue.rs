@@ -1,4 +1,8 @@
 //! The apply thread's work queue, and the permits that serialize execution and writing.
+//!
+//! Applying has two steps: log entries are *executed* in memory, and the resulting *apply batch* is
+//! later *written* to RocksDB. A caller may also run either step *inline*, on its own thread, if it
+//! obtains the permit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,9 +36,9 @@ struct State {
     jobs_since_write: usize,
     writing: Vec<u32>,
     /// True from a wake-up of the apply thread until it has drained the queue. While false, queued
-    /// work waits for the next `interrupt`.
+    /// work waits for the next `wake_thread`.
     is_awake: bool,
-    /// Groups whose work is suspended until `readmit`, during a snapshot install or a replica
+    /// Groups whose work is suspended until `resume`, during a snapshot install or a replica
     /// removal.
     excluded: Vec<u32>,
 }
@@ -132,8 +136,9 @@ impl ApplyQueue {
         self.interrupt();
     }
 
-    /// Requeues writes that have failed `attempts` times, ahead of all other work. No job runs
-    /// first, because the store rejects entries that read from RocksDB until the write succeeds.
+    /// Requeues writes that have failed `attempts` times, ahead of all other work. No execute job
+    /// may run first: until the write succeeds, the store cannot execute entries that need to read
+    /// from RocksDB.
     pub(super) fn push_failed_writes(&self, failed: Vec<PendingWrite>, attempts: u32) {
         let state = &mut *self.state.lock();
         for write in failed.into_iter().rev() {
@@ -144,7 +149,7 @@ impl ApplyQueue {
         state.jobs_since_write = JOBS_PER_WRITE_MAX;
     }
 
-    /// Returns a permit to execute inline, unless the group is executing, queued or excluded. A
+    /// Returns a permit to execute inline, unless the group is executing, queued or suspended. A
     /// write may run concurrently.
     pub(super) fn try_execute_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
@@ -171,10 +176,10 @@ impl ApplyQueue {
             return None;
         }
         if !state.should_execute_next() {
-            let write = state.take_pending_writes();
+            let writes = state.take_pending_writes();
             let permit =
-                self.grant_write(state, write.iter().map(|write| write.group.id).collect());
-            return Some(Work::Write(write, permit));
+                self.grant_write(state, writes.iter().map(|write| write.group.id).collect());
+            return Some(Work::Write(writes, permit));
         }
         let at = state.next_job()?;
         state.jobs_since_write += 1;
@@ -183,8 +188,8 @@ impl ApplyQueue {
         Some(Work::Execute(job, permit))
     }
 
-    /// Suspends the group until `readmit`; later requests stay queued. Returns false, and does
-    /// nothing, if the group has running or queued work or is already excluded.
+    /// Suspends the group until `resume`; later requests stay queued. Returns false, and does
+    /// nothing, if the group has running or queued work or is already suspended.
     pub(crate) fn exclude(&self, group: u32) -> bool {
         let state = &mut *self.state.lock();
         let busy = state.executing.contains(&group)
@@ -205,14 +210,15 @@ impl ApplyQueue {
         self.state.lock().excluded.clone()
     }
 
-    /// Undoes `exclude`. Does nothing if the group is not excluded.
+    /// Undoes `suspend`. Does nothing if the group is not suspended.
     pub(crate) fn readmit(&self, group: u32) {
         let state = &mut *self.state.lock();
         state.excluded.retain(|excluded| *excluded != group);
         self.wake.notify_all();
     }
 
-    /// Discards the queued work of an excluded group that has been removed, and ends its exclusion.
+    /// Discards the queued work of a suspended group that has been removed, and ends its
+    /// suspension.
     pub(crate) fn remove_group(&self, group: u32) {
         let mut state = self.state.lock();
         state.jobs.retain(|job| job.group.id != group);
@@ -237,7 +243,7 @@ impl ApplyQueue {
         Permit {
             queue: self,
             release,
-            group: 0,
+            group: 0, // ignored by `release`
         }
     }
 
@@ -275,7 +281,7 @@ impl State {
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from
-    /// another handle, stays queued for the next write.
+    /// another JavaScript thread, stays queued for the next write.
     fn take_pending_writes(&mut self) -> Vec<PendingWrite> {
         self.jobs_since_write = 0;
         let mut taken: Vec<PendingWrite> = Vec::new();
@@ -292,8 +298,8 @@ impl State {
     }
 
     fn next_write(&self) -> Option<usize> {
-        let mut write = self.pending_writes.iter();
-        write.position(|write| !self.is_excluded(write.group.id))
+        let mut writes = self.pending_writes.iter();
+        writes.position(|write| !self.is_excluded(write.group.id))
     }
 
     fn next_job(&self) -> Option<usize> {
@@ -303,8 +309,8 @@ impl State {
         })
     }
 
-    /// Returns true if the apply thread can make progress. It does not execute during an inline
-    /// write, because the store would reject entries that read from RocksDB.
+    /// Returns true if the apply thread can make progress. It waits during an inline write, when
+    /// the store cannot execute entries that need to read from RocksDB.
     fn has_work(&self) -> bool {
         !self.is_writing() && self.next_write().or(self.next_job()).is_some()
     }
@@ -330,7 +336,7 @@ impl PendingWrite {
         }
     }
 
-    /// Returns true if both requests are for the same group and handle.
+    /// Returns true if both requests are for the same group and notify the same completion queues.
     fn is_duplicate_of(&self, other: &PendingWrite) -> bool {
         self.group.id == other.group.id && Arc::ptr_eq(&self.completions, &other.completions)
     }

@@ -1,4 +1,6 @@
-//! One unit of execution or writing, with its bookkeeping and error handling.
+//! The two steps of apply, with their bookkeeping and error handling: *executing* log entries in
+//! memory, and *writing* the resulting apply batch to RocksDB. Both run either on the apply thread
+//! or inline on the caller's thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +15,8 @@ use crate::record::{self, RecordView};
 use crate::store::{AppliedPosition, ApplyMode, StoreError};
 use crate::wal::WalError;
 
-/// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's
-/// session lock.
+/// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's lock
+/// on the group.
 const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
 /// The number of consecutive transient errors after which the engine fails. A full disk does not
 /// count.
@@ -30,8 +32,10 @@ pub(super) enum StepOutcome {
     RetryLater,
 }
 
-/// The reason why a unit of work failed. It never becomes a command result (safety rule 6).
+/// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
+/// command's result (safety rule 6).
 pub(super) enum ApplyError {
+    /// The store cannot do the work now without blocking.
     Busy,
     DiskFull,
     /// A retry may succeed.
@@ -63,8 +67,8 @@ pub(super) fn execute_step(
                 group.acknowledged.store(executed.index, Ordering::Release);
             }
             core.maintenance.on_executed(core, bytes);
-            // Write a split immediately. Until then, the parent cannot execute further entries and
-            // the child cannot be served.
+            // Write a shard split immediately. Until it is written, the group that was split cannot
+            // execute further entries, and the new group cannot serve requests.
             if core.store.has_pending_split(group.id) {
                 core.apply_queue
                     .push_urgent_write(PendingWrite::new(&group, &job.completions));
@@ -82,6 +86,7 @@ pub(super) fn execute_step(
 }
 
 /// Writes the apply batches of `groups` in one RocksDB write, and advances their applied indexes.
+/// With `memory_only` it fails with `Busy` instead of waiting for the disk.
 pub(super) fn write_all(
     core: &Core,
     groups: &[Arc<Group>],

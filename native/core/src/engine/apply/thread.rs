@@ -1,4 +1,5 @@
-//! The apply thread, which runs the pending writes and execute jobs of the apply queue.
+//! The apply thread. It takes work from the apply queue: jobs that *execute* log entries in memory,
+//! and *writes* of their effects to RocksDB.
 
 use std::time::Duration;
 
@@ -25,14 +26,15 @@ pub(crate) fn run(core: &Core) {
     }
 }
 
-/// Runs one unit of work in stepped mode. Returns false if there is none or it cannot make
-/// progress.
+/// Runs one unit of work in stepped mode (the simulator's mode, without threads). Returns false if
+/// there is no work or it cannot make progress.
 pub(crate) fn step(core: &Core) -> bool {
     run_once(core, false) == Some(true)
 }
 
 /// Runs one unit of the oldest work and requeues the remainder. Returns `None` if there is no work,
-/// `Some(true)` after progress, and `Some(false)` if the work must be retried later.
+/// `Some(true)` after progress, and `Some(false)` if the work must be retried later. With
+/// `may_wait`, blocks while the results queue is full.
 fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
     match core.apply_queue.take_work()? {
         Work::Write(pending, _permit) => Some(write_pending(core, pending)),
@@ -40,21 +42,17 @@ fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
     }
 }
 
+/// Writes the groups in one RocksDB write. Returns false if the write failed.
 fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
-    let groups: Vec<_> = pending
-        .iter()
-        .map(|pending| pending.group.clone())
-        .collect();
+    let groups: Vec<_> = pending.iter().map(|write| write.group.clone()).collect();
     let Err(failure) = write_all(core, &groups, false) else {
-        pending
-            .iter()
-            .for_each(|pending| pending.completions.wake());
+        pending.iter().for_each(|write| write.completions.wake());
         return true;
     };
     let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
     let mut attempts = pending
         .iter()
-        .map(|pending| pending.attempts)
+        .map(|write| write.attempts)
         .max()
         .unwrap_or(0);
     match retry_or_fail(core, failure, &mut attempts, |reason| {
@@ -66,6 +64,8 @@ fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
     false
 }
 
+/// Executes one step of the job and requeues the remainder. Returns false if it must be retried
+/// later.
 fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
     if job.want_results && may_wait {
         job.completions

@@ -1,4 +1,8 @@
 //! The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
+//!
+//! A *record* is one encoded log entry. A *submission* is one batch of records and hard states; its
+//! *WAL sequence number* tells when it is durable. An *incarnation* is one start of this data
+//! directory; peers remember incarnations to detect that an older copy was put back (a *rollback*).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -103,7 +107,8 @@ impl EngineHandle {
         })
     }
 
-    /// Like `read_tail`, but reads from disk. The records arrive as a response with `tag`.
+    /// Like `read_tail`, but reads from disk asynchronously. The records arrive as a response with
+    /// `tag`, a request id that the caller chooses.
     pub fn fetch(
         &self,
         group: u32,
@@ -150,8 +155,8 @@ impl EngineHandle {
         })
     }
 
-    /// Records durably that log repair has restored everything that the group may have
-    /// acknowledged.
+    /// Records durably that the group's damaged log has been repaired: its peers have sent again
+    /// everything that this replica may have acknowledged.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
@@ -184,8 +189,8 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.incarnations.lock().membership_record.clone()))
     }
 
-    /// Stores the multi-Raft layer's opaque record about the other nodes. It is persisted in the
-    /// background, without a completion notification.
+    /// Stores this node's information about the other nodes, which is opaque to the engine. It is
+    /// persisted in the background, without a completion notification.
     pub fn set_membership_record(&self, bytes: &[u8]) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.incarnations.lock().membership_record = bytes.to_vec();

@@ -1,4 +1,4 @@
-//! `EngineHandle`, the entry point of every call across the native boundary.
+//! `EngineHandle`, the entry point of every call from JavaScript into the storage engine.
 
 mod log;
 mod snapshots;
@@ -19,7 +19,8 @@ use super::{Engine, GroupRecovery, apply, maintenance, reads, snapshots as snaps
 use crate::store::StoreStatus;
 use crate::wal::WalStatus;
 
-/// One JavaScript thread's access to an engine. Each handle has its own completion queues.
+/// One JavaScript thread's access to an engine. Each handle has its own completion queues, for the
+/// *results* of executed log entries and the *responses* to asynchronous requests.
 pub struct EngineHandle {
     engine: Arc<Engine>,
     completions: Arc<CompletionQueues>,
@@ -27,7 +28,7 @@ pub struct EngineHandle {
     attached: AtomicBool,
 }
 
-/// The result of `poll`. Mirrors `Progress` in ts/storage.
+/// The result of `poll`. Mirrors `StorageProgress` in ts/storage/storage.ts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// All submissions up to this WAL sequence number are durable.
@@ -35,17 +36,21 @@ pub struct Progress {
     /// The terms and votes of all submissions up to this WAL sequence number are durable. They are
     /// written ahead of queued records.
     pub durable_votes: u64,
-    /// The wire code of the error that stopped the engine. Zero while the engine is healthy.
+    /// The numeric code of the error that stopped the engine. Zero while the engine is healthy.
     pub failed: u16,
     pub disk_full: bool,
     /// How long the oldest unfinished sync has been running. Zero if no sync is running.
     pub sync_pending_micros: u64,
+    /// The bytes waiting for `take_results`.
     pub results_bytes: u64,
+    /// The bytes waiting for `take_responses`.
     pub responses_bytes: u64,
     pub log_bytes: u64,
     pub store_bytes: u64,
     /// Bytes submitted to the WAL that are not yet durable.
     pub queued_bytes: u64,
+    /// The number of completed store writes and snapshot installs. When it changes, an applied
+    /// index may have advanced.
     pub apply_runs: u64,
     pub flush_runs: u64,
     /// The number of groups that splits have created since the engine was opened.
@@ -122,6 +127,7 @@ impl EngineHandle {
         })
     }
 
+    /// Returns the state of each group at the time the directory was opened.
     pub fn recovered(&self) -> &[GroupRecovery] {
         self.engine.recovered()
     }
@@ -156,8 +162,8 @@ impl EngineHandle {
         })
     }
 
-    /// Re-arms the notification and returns the engine's progress. A closed engine reports the
-    /// failure ERAFT_CLOSED.
+    /// Enables the next `Notify` callback, and returns the engine's progress. A closed engine
+    /// reports the failure ERAFT_CLOSED.
     pub fn poll(&self) -> Progress {
         self.completions.arm();
         let progress = self.with_core(|core| {
@@ -205,8 +211,9 @@ impl EngineHandle {
         })
     }
 
-    /// Runs one unit of work in stepped mode, from the first of these that has any: WAL, apply,
-    /// reads, snapshots, maintenance. Returns false if all are idle.
+    /// Runs one unit of work in stepped mode, in which the engine has no threads and the simulator
+    /// drives it. Tries the WAL, apply, reads, snapshots and maintenance, in that order. Returns
+    /// false if all are idle.
     pub fn step(&self) -> Result<bool, EngineError> {
         self.with_core(|core| {
             if !core.options.stepped {

@@ -1,5 +1,7 @@
 //! The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
 //! method that takes a `tag` is asynchronous: its response arrives later with that tag.
+//!
+//! A snapshot is transferred in *parts*: its header, each chunk of rows, and its trailer.
 
 use super::super::core::Core;
 use super::super::error::EngineError;
@@ -15,8 +17,9 @@ impl EngineHandle {
         self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
     }
 
-    /// Opens a backup stream over the cross-shard snapshot `cross_shard_id`, or over the applied
-    /// state if that is 0. The response is the stream's id as a u32.
+    /// Opens a stream of the group's data for a backup. The data comes from a cross-shard snapshot
+    /// (a point-in-time view of several shards), or from the applied state if
+    /// `cross_shard_snapshot_id` is 0. The response is the stream's id as a u32.
     pub fn open_stream(
         &self,
         group: u32,
@@ -37,7 +40,7 @@ impl EngineHandle {
         self.submit_snapshot_request(SnapshotRequest::ReadStream { stream }, tag)
     }
 
-    /// Closes the stream and releases its read snapshot.
+    /// Closes the stream and releases its RocksDB snapshot.
     pub fn close_stream(&self, stream: u32) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.snapshots.close_stream(stream);
@@ -140,9 +143,10 @@ impl EngineHandle {
         self.submit_snapshot_request(request, tag)
     }
 
-    /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
-    /// `replica_id`. The empty response arrives when the removal is durable; the rows are deleted
-    /// later. The caller must not use the group until then.
+    /// Permanently removes this node's replica of the group, and records a tombstone so that no
+    /// replica with an id up to `replica_id` is created again. The empty response arrives when the
+    /// removal is durable; the rows are deleted later. The caller must not use the group until the
+    /// response arrives.
     pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
         self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
     }

@@ -1,4 +1,8 @@
 //! The state machine methods of `EngineHandle`: apply, command results and reads.
+//!
+//! Entries are first *executed* in memory, which produces their results, and later *applied*:
+//! written to RocksDB, where reads see them. An asynchronous request takes a `tag`, which its
+//! response repeats. A *read snapshot* is a pinned RocksDB snapshot.
 
 use std::sync::atomic::Ordering;
 
@@ -29,7 +33,8 @@ const FRAME_HEAD_BYTES: usize = 8;
 const INLINE_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl EngineHandle {
-    /// See `apply::execute`.
+    /// Executes entries up to index `to` and queues their results. Returns false if the work was
+    /// queued for the apply thread. See `apply::execute`.
     pub fn execute(&self, group: u32, to: u64) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| apply::execute(core, group, to, &self.completions))
     }
@@ -91,7 +96,7 @@ impl EngineHandle {
             for frame in Frames(frames) {
                 let start = scratch.len();
                 // Stop early if the next response probably does not fit, judging by the largest so
-                // far. Otherwise the batch would be read twice.
+                // far, or if half of the budget is spent. Otherwise the batch would be read twice.
                 if start > 0
                     && (start + largest_response > out.len()
                         || read_budget < INLINE_READ_BYTES_MAX / 2)
@@ -100,6 +105,7 @@ impl EngineHandle {
                 }
                 let (tag, batch) = frame?;
                 scratch.resize(start + FRAME_HEAD_BYTES, 0);
+                // `Ok(None)`: served from memory. `Ok(Some(snapshot))`: left to a read thread.
                 let outcome = match &snapshot {
                     None => Err(StoreError::WrongShard),
                     Some(snapshot) => {
@@ -177,8 +183,8 @@ impl EngineHandle {
         self.submit_read(ReadRequest::Expired { group }, tag)
     }
 
-    /// Measures about `bytes` of keys and values, starting at `start_key`. The live size and the
-    /// last key arrive as a response with `tag`.
+    /// Scans about `bytes` of keys and values, starting at `start_key`. The size of the live data
+    /// and the last key scanned arrive as a response with `tag`.
     pub fn measure_size(
         &self,
         group: u32,
@@ -204,19 +210,20 @@ impl EngineHandle {
         })
     }
 
-    /// Returns the applied transaction locks in which the group is the participant or the
-    /// coordinator.
+    /// Returns the applied locks of the cross-shard transactions in which the group is a
+    /// participant or the coordinator.
     pub fn transaction_locks(&self, group: u32) -> Result<Vec<TxnLockInfo>, EngineError> {
         self.with_core(|core| Ok(core.store.txn_locks(group)))
     }
 
-    /// Returns the log time before which no key of the group expires, or `None` if no key has a
-    /// TTL.
+    /// Returns a time before which no key of the group expires, or `None` if no key has a TTL. The
+    /// time is in log time, the replicated clock that log entries carry.
     pub fn next_expiry(&self, group: u32) -> Result<Option<u64>, EngineError> {
         self.with_core(|core| Ok(core.store.earliest_expiry(group)))
     }
 
-    /// Adds the group's current state to the cross-shard snapshot `snapshot_id`.
+    /// Adds the group's current state to the cross-shard snapshot `snapshot_id`, a point-in-time
+    /// view of several shards.
     pub fn pin_cross_shard_snapshot(
         &self,
         snapshot_id: u64,
@@ -302,7 +309,7 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.split_children.take()))
     }
 
-    /// See `split::has_unreported_child`.
+    /// Returns true if a split has created a group that `take_split_children` has not returned yet.
     pub fn has_unreported_split_child(&self) -> Result<bool, EngineError> {
         self.with_core(|core| Ok(split::has_unreported_child(core)))
     }

@@ -1,5 +1,6 @@
-//! Validates a backup, which is the concatenated snapshots of all shards in key order. The meta
-//! group's snapshot, which holds the users, may come first.
+//! Validates a backup, which is the concatenated snapshots of all shards in key order. They may be
+//! preceded by a snapshot of the meta group, the Raft group that holds *system keys*: cluster
+//! metadata such as users.
 
 use std::fmt;
 

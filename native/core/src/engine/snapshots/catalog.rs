@@ -1,5 +1,6 @@
-//! The catalog of complete snapshots in a data directory. It tracks which are in use and which can
-//! be deleted.
+//! The catalog of complete snapshot files in a data directory. It tracks which are in use and which
+//! can be deleted. A *hold* is a counted reference that protects a snapshot from deletion, for
+//! example while it is sent to a follower.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,15 +25,16 @@ pub struct SnapshotInfo {
     pub index: u64,
     pub term: u64,
     pub id: SnapshotId,
-    /// The number of parts, including the header and the trailer.
+    /// The number of parts in which the file is transferred: the header, each chunk and the
+    /// trailer.
     pub parts: u32,
     /// The size of the file.
     pub bytes: u64,
+    /// The replicated clock (log time) at the last entry included, in milliseconds.
     pub time: u64,
     pub next_revision: u64,
     pub conf_index: u64,
     pub conf: Vec<u8>,
-    /// The snapshot's key range.
     pub scope: KeyRange,
 }
 
@@ -201,6 +203,7 @@ impl Catalog {
         pending_deletes
     }
 
+    /// Drops the snapshots that are neither held nor the latest of their group.
     fn prune(&mut self) {
         let mut position = 0;
         while position < self.entries.len() {

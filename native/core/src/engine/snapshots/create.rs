@@ -1,13 +1,13 @@
-//! Creates a snapshot of the applied state in the background, one chunk at a time, from a read
-//! snapshot of the store.
+//! Creates a Raft snapshot file in the background, one chunk at a time. The rows come from an
+//! `Export`, which iterates over a RocksDB snapshot of the group's applied state.
 //!
 //! SAFETY: a snapshot holds exactly the state after its last entry.
-//! Claim:   its rows, index and revision come from one point between two apply batches, and exclude
+//! Claim:   its rows, index and revision come from one point between two store writes, and exclude
 //!          later writes.
-//! Why:     the rows and the applied index are read from one RocksDB snapshot, and an apply batch
-//!          is written atomically. Term, time and revision are stored with the index. The
-//!          configuration is the latest one saved at or before that index.
-//! Assumes: `store/store.rs`.
+//! Why:     the rows and the applied index are read from one RocksDB snapshot, and each store write
+//!          is atomic. Term, time and revision are stored with the index. The configuration is the
+//!          latest one saved at or before that index.
+//! Assumes: the applied index is written together with its rows (`store/store.rs`).
 //! Tested:  tests/engine/snapshot.rs, which applies entries between any two chunks.
 
 use super::{
@@ -117,6 +117,8 @@ fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
     })))
 }
 
+/// Starts an export of the group's applied state.
+///
 /// @throws ERAFT_BAD_REQUEST if the group has no state on this node
 pub(super) fn export(core: &Core, group: u32) -> Result<Export, EngineError> {
     let message = "cannot create a snapshot: the group has not applied any entries";
@@ -148,7 +150,8 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     }
 }
 
-/// Generates an id that differs for each start, node and snapshot.
+/// Generates an id that differs for each start, node and snapshot. `uid` is the data directory's
+/// id, and `mix` is a multiplicative hash.
 fn generate_id(core: &Core, uid: u64, index: u64, sequence: u64) -> SnapshotId {
     let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
     let first = core.options.entropy_u64(8) ^ mix(uid ^ mix(index));

@@ -1,5 +1,9 @@
 //! Installs a received snapshot, replacing a group's state and log atomically.
 //!
+//! A *keyspace* is the RocksDB key prefix under which a group's rows are stored. The *log base* is
+//! the entry after which a group's log starts; *rebasing* restarts the log there. A *part* of a
+//! snapshot is its header, one chunk of rows, or its trailer.
+//!
 //! SAFETY: an install is all or nothing, even on power loss.
 //! Claim:   after opening, the group has either its old state and old log, or the snapshot's state
 //!          and a log that starts after it.
@@ -18,8 +22,9 @@
 //! Claim:   the applied index never decreases.
 //! Why:     `begin` rejects an index that is already executed, and the check is repeated once apply
 //!          is suspended.
-//! Tested:  tests/engine/install_failures.rs, `a_snapshot_not_newer_than_the_applied_index_is_rejected` and the test after
-//!          it.
+//! Tested:  tests/engine/install_failures.rs:
+//!          `a_snapshot_not_newer_than_the_applied_index_is_rejected`,
+//!          `a_snapshot_overtaken_by_apply_during_verification_is_rejected`.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;

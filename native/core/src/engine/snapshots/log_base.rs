@@ -1,6 +1,6 @@
 //! Restarts a group's log after a snapshot install or a split. The *log base* is the entry after
-//! which the log starts. The store saves it together with the new state, so that startup can finish
-//! the job after a crash.
+//! which the log starts. The store saves it together with the new state, so that after a crash the
+//! log can still be restarted at startup.
 
 use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -68,7 +68,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
     Ok(changed)
 }
 
-/// Returns the applied state that results from installing the snapshot.
+/// Returns the applied position that results from installing the snapshot.
 pub(in crate::engine) fn applied_of(header: &Header) -> AppliedPosition {
     AppliedPosition {
         index: header.index,

@@ -57,14 +57,14 @@ const RECEIVING_SUFFIX: &str = ".part";
 pub(crate) enum SnapshotRequest {
     /// Creates a snapshot of the applied state.
     Create { group: u32 },
-    /// Opens a backup stream over a cross-shard snapshot, or over the applied state if
-    /// `cross_shard_id` is 0.
+    /// Opens a backup stream over a cross-shard snapshot (a point-in-time view of several shards),
+    /// or over the applied state if `cross_shard_snapshot_id` is 0.
     OpenStream { group: u32, cross_shard_id: u64 },
     /// Reads the next bytes of a stream.
     ReadStream { stream: u32 },
     /// Starts or resumes receiving a snapshot.
     BeginReceive { group: u32, announced: Announcement },
-    /// Delivers one part of the snapshot that is being received.
+    /// Delivers one part (header, chunk or trailer) of the snapshot that is being received.
     ReceivePart {
         group: u32,
         number: u32,
@@ -77,11 +77,13 @@ pub(crate) enum SnapshotRequest {
         term: u64,
         conf: Option<(u64, Vec<u8>)>,
     },
-    /// Permanently removes the group's replica, and tombstones all ids up to `replica_id`.
+    /// Permanently removes the group's replica, and records a tombstone for all replica ids up to
+    /// `replica_id`.
     RemoveReplica { group: u32, replica_id: u64 },
 }
 
-/// Sends the response to one request.
+/// Sends the response to one request. `tag` is the request's id, and `reserved_bytes` its
+/// reservation in the response queue.
 struct Responder {
     completions: Arc<CompletionQueues>,
     tag: u32,
@@ -103,10 +105,11 @@ impl Responder {
     }
 }
 
+/// A short piece of work for the snapshot thread. A request may start a long-running `Task`.
 enum Job {
     Request(SnapshotRequest, Responder),
     CloseStream(u32),
-    /// Closes the streams of handles that have been detached.
+    /// Closes the streams of engine handles that JavaScript has released.
     CloseAbandonedStreams,
     /// Deletes the files that the catalog has dropped. A file that cannot be deleted is retried at
     /// the next start.
@@ -132,8 +135,8 @@ impl SnapshotManager {
         self.wake.notify_all();
     }
 
-    /// Drops all jobs and tasks, including their read snapshots, which keep the store open. Partly
-    /// received files are kept.
+    /// Drops all jobs and tasks, including their RocksDB snapshots, which keep the store open.
+    /// Partly received files are kept.
     pub fn clear(&self) {
         self.jobs.lock().clear();
         *self.worker.lock() = Worker::default();
@@ -162,7 +165,7 @@ impl SnapshotManager {
         }
     }
 
-    /// Schedules closing a stream, which releases its read snapshot.
+    /// Schedules closing a stream, which releases its RocksDB snapshot.
     pub fn close_stream(&self, stream: u32) {
         self.jobs.lock().push_back(Job::CloseStream(stream));
         self.wake.notify_all();
@@ -194,14 +197,12 @@ impl SnapshotManager {
         };
         match completions.reserve_response(reserved_bytes) {
             Ok(()) => {
-                let completions = Responder {
+                let responder = Responder {
                     completions: completions.clone(),
                     tag,
                     reserved_bytes,
                 };
-                self.jobs
-                    .lock()
-                    .push_back(Job::Request(request, completions));
+                self.jobs.lock().push_back(Job::Request(request, responder));
                 self.wake.notify_all();
             }
             Err(error) => completions.push_response(Response::from_error(tag, &error), None),

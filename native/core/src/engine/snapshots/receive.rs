@@ -1,5 +1,6 @@
-//! Receives snapshots from peers, one at a time per group. A partly received snapshot survives a
-//! restart.
+//! Receives snapshots from peers, one at a time per group. The sender first describes the snapshot
+//! in an `Announcement`, and then sends its *parts* in order: the header, each chunk and the
+//! trailer. A partly received snapshot survives a restart.
 
 use std::path::Path;
 
@@ -106,7 +107,7 @@ fn remove_other_partial_files(
     Ok(())
 }
 
-/// Verifies and writes part `number`. Returns the same as `begin`.
+/// Verifies and writes one part. Returns the same as `begin`.
 pub(super) fn receive_part(
     core: &Core,
     worker: &mut Worker,

@@ -3,9 +3,9 @@
 //!
 //! SAFETY: a backup contains everything that was applied when it was requested.
 //! Claim:   it is the state at one point in time, no earlier than the request.
-//! Why:     each stream has its own read snapshot, pinned by the request or by its cross-shard
+//! Why:     each stream has its own RocksDB snapshot, pinned by the request or by its cross-shard
 //!          snapshot. It is never shared with a snapshot that was started earlier.
-//! Assumes: the same as native/core/src/engine/snapshots/create.rs.
+//! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `create.rs`).
 //! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
 use std::sync::Arc;
@@ -23,7 +23,8 @@ const STREAMS_MAX: usize = 8;
 
 pub(super) struct Stream {
     id: u32,
-    /// The completion queues of the handle that reads the stream.
+    /// The completion queues of the engine handle that reads the stream. They show when that handle
+    /// has been released.
     reader: Arc<CompletionQueues>,
     /// The encoded header, until it has been read.
     header: Option<Vec<u8>>,
@@ -31,8 +32,8 @@ pub(super) struct Stream {
     remaining: Option<(Export, Encoder)>,
 }
 
-/// Opens a stream over the cross-shard snapshot `cross_shard_id`, or over the applied state if that
-/// is 0. Returns the encoded stream id.
+/// Opens a stream over a cross-shard snapshot (a point-in-time view of several shards), or over the
+/// applied state if `cross_shard_snapshot_id` is 0. Returns the encoded stream id.
 pub(super) fn open(
     core: &Core,
     worker: &mut Worker,
@@ -103,7 +104,7 @@ pub(super) fn close(worker: &mut Worker, id: u32) {
     worker.streams.retain(|stream| stream.id != id);
 }
 
-/// Closes the streams of detached handles.
+/// Closes the streams of engine handles that have been released.
 pub(super) fn close_abandoned(worker: &mut Worker) {
     worker.streams.retain(|stream| !stream.reader.is_detached());
 }

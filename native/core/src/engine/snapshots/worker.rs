@@ -1,4 +1,5 @@
-//! The snapshot thread. It handles requests and advances long-running tasks round-robin.
+//! The snapshot thread. It handles short *jobs* from its queue, and advances long-running *tasks*
+//! (snapshot creation, snapshot install and replica removal) round-robin, one step at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use super::{
 use crate::engine::core::Core;
 use crate::snapshot::Receiver;
 
-/// The backoff for a task that is waiting for disk space, WAL durability or an apply batch.
+/// The backoff for a task that is waiting for disk space, WAL durability or the group's apply work.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -32,7 +33,7 @@ pub(super) struct Worker {
     pub(super) tasks: VecDeque<(Task, Responder)>,
     pub(super) streams: Vec<Stream>,
     pub(super) receiving: BTreeMap<u32, Receiver>,
-    /// If true, a task runs next, before another job.
+    /// If true, the next step advances a task before it takes another job.
     pub(super) last_job_was_stream_read: bool,
 }
 
@@ -114,8 +115,8 @@ fn sleep_unless_woken(core: &Core, duration: Duration) {
     }
 }
 
-/// Handles one request or advances one task in stepped mode. Returns false if nothing can make
-/// progress.
+/// Handles one job or advances one task in stepped mode (the simulator's mode, without threads).
+/// Returns false if nothing can make progress.
 pub(crate) fn step(core: &Core) -> bool {
     matches!(
         step_once(core),
@@ -165,7 +166,7 @@ fn step_next_task(core: &Core, worker: &mut Worker) -> StepOutcome {
 fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
     let (request, responder) = match job {
         Job::Request(request, responder) => (request, responder),
-        Job::CloseStream(number) => return stream::close(worker, number),
+        Job::CloseStream(stream_id) => return stream::close(worker, stream_id),
         Job::CloseAbandonedStreams => return stream::close_abandoned(worker),
         Job::DeleteFiles => return delete_dropped_files(core),
         Job::CancelReceive(group) => return receive::cancel(core, worker, group),
@@ -183,7 +184,7 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
                 cross_shard_id,
                 responder.completions.clone(),
             );
-            responder.respond(opened.as_ref().map(|number| &number[..]));
+            responder.respond(opened.as_ref().map(|stream_id| &stream_id[..]));
         }
         SnapshotRequest::ReadStream { stream } => {
             let bytes = stream::read_next(worker, stream);

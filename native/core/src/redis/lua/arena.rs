@@ -4,7 +4,8 @@
 use std::ptr::{self, null_mut};
 
 const ARENA_BYTES: usize = 64 * 1024 * 1024;
-/// Makes the lower 32 bits of each address identical in every process.
+/// Makes the lower 32 bits of each address identical in every process. Lua hashes objects by these
+/// bits, so tables then iterate in the same order on every replica.
 const ARENA_ALIGN: usize = 1 << 32;
 /// If a script uses more memory than this, the arena's pages are returned to the operating system
 /// afterward.

@@ -1,4 +1,5 @@
-//! `cjson.encode` and `cjson.decode`.
+//! `cjson.encode` and `cjson.decode` for Lua scripts. The work is charged to the script's cost
+//! budget, the deterministic limit on how much a script may do.
 
 use serde_json::Value as Json;
 
@@ -38,6 +39,7 @@ fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json
     Ok(match value {
         Value::Nil | Value::Null => Json::Null,
         Value::Boolean(boolean) => Json::Bool(*boolean),
+        // Encode whole numbers without a decimal point.
         Value::Number(number) if *number as i64 as f64 == *number => Json::from(*number as i64),
         Value::Number(number) if number.is_finite() => Json::from(*number),
         Value::Number(_) => return script_error("Cannot serialise number: must not be NaN or Inf"),
@@ -54,6 +56,7 @@ fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) ->
     match pairs.iter().try_fold(0, |max_index, (key, _)| {
         Some(key.as_index()?.max(max_index))
     }) {
+        // lua-cjson's default rule: reject more than 10 slots if over half of them are empty.
         Some(max_index) if max_index > (2 * pairs.len()).max(10) => {
             script_error("Cannot serialise table: excessively sparse array")
         }

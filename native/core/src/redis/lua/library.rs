@@ -9,6 +9,8 @@ pub(in crate::redis) fn sha1(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
+/// Calls the library function `name`, and charges its work to the script's cost budget through
+/// `host`.
 pub(in crate::redis) fn call_library(
     host: &mut dyn ScriptHost,
     name: &[u8],
@@ -44,6 +46,8 @@ pub(in crate::redis) fn call_library(
     Ok(vec![result])
 }
 
+/// Converts a number or a numeric string. Rejects long strings, so that the work stays within the
+/// cost that was already charged for the value.
 fn number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),
@@ -77,6 +81,7 @@ fn math(name: &[u8], args: &[f64]) -> Option<f64> {
     })
 }
 
+/// Evaluates a function of the `bit` library (LuaBitOp) on 32-bit integers.
 fn bit(name: &[u8], args: &[f64]) -> Option<f64> {
     let mut operands = args
         .iter()

@@ -1,5 +1,6 @@
-//! Bindings for the cost meter in `meter.h`. The meter counts the interpreter's work and can abort
-//! it at any point.
+//! Bindings for the cost meter in `meter.h`. The meter counts the Lua interpreter's work
+//! deterministically, so a script that exceeds its budget is aborted at the same point on every
+//! replica.
 
 use std::ffi::c_void;
 

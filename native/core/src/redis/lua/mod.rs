@@ -28,7 +28,8 @@ pub(super) use value::{VALUE_COST, Value, items};
 
 /// The interpreter's interface to the rest of eraft.
 pub(super) trait ScriptHost {
-    /// See `KeyAccess::charge`.
+    /// Charges `cost` to the script's budget, and fails once the budget is spent. See
+    /// `KeyAccess::charge`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
     /// Handles the prelude's `host(name, …)` calls. `RedisError::Error` is raised as a Lua error,
     /// and `RedisError::Abort` aborts the script.

@@ -4,11 +4,13 @@
 
 use super::{RedisResult, ScriptHost, Value, script_error};
 
+/// The amount that one matching step charges to the script's cost budget.
 const STEP_COST: usize = 8;
 const DEPTH_MAX: usize = 200;
 const CAPTURES_MAX: usize = 32;
 
 /// Finds the first match at or after offset `from`, and returns the same values as `string.find`.
+/// If `is_plain` is set, `pattern` is a literal string.
 pub(super) fn search(
     host: &mut dyn ScriptHost,
     text: &[u8],
@@ -39,8 +41,11 @@ pub(super) fn search(
 
 #[derive(Clone, Copy)]
 enum Capture {
+    /// A position capture, `()`.
     Position(usize),
+    /// The start of a capture whose `)` has not been reached.
     Open(usize),
+    /// The start and end of a complete capture.
     Closed(usize, usize),
 }
 
@@ -95,6 +100,7 @@ impl Matcher<'_> {
                     (self.match_balanced(position, *open, *close)?, rest)
                 }
                 [b'%', b'b', ..] => return script_error("unbalanced pattern"),
+                // A frontier: the previous byte is not in the set, and the current byte is.
                 [b'%', b'f', b'[', ..] => {
                     let (set, rest) = self.split_first_item(&pattern[2..])?;
                     let is_member = |position: usize| {
@@ -107,6 +113,7 @@ impl Matcher<'_> {
                     )
                 }
                 [b'%', b'f', ..] => return script_error("missing '[' after '%f' in pattern"),
+                // A back-reference to an earlier capture.
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => {
                     match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
                         Some(&Capture::Closed(from, to)) => {
@@ -207,6 +214,7 @@ impl Matcher<'_> {
         }
     }
 
+    /// Implements `%bxy`: matches from `open` to the `close` that balances it.
     fn match_balanced(&mut self, position: usize, open: u8, close: u8) -> MatchResult {
         if self.text.get(position) != Some(&open) {
             return Ok(None);
@@ -283,6 +291,8 @@ fn is_in_set(mut set: &[u8], byte: u8) -> bool {
     is_member
 }
 
+/// Matches a class such as `%d`. An upper-case letter negates the class. Any other character
+/// matches itself.
 fn is_of_class(class: u8, byte: u8) -> bool {
     let is_in_class = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

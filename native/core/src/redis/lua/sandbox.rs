@@ -1,9 +1,14 @@
 //! The Lua sandbox. Each thread that runs scripts has one interpreter, which calls back into Rust
-//! to allocate memory, to charge costs and to call host functions.
+//! to allocate memory, to charge work to the script's cost budget, and to call functions of the
+//! *host* (`ScriptHost`).
 //!
-//! Lua raises errors with `longjmp`, and the meter aborts scripts the same way. A jump skips Rust
-//! destructors, so the callbacks own no values. They do their work in helper functions that return
-//! before any jump.
+//! All memory of the interpreter is in an *arena*, so restoring a copy of the arena (an *image*)
+//! resets the interpreter. The *prelude* (`prelude.lua`) sets up the globals, and returns the
+//! function that runs a script, here called `main`.
+//!
+//! Lua raises errors with `longjmp`, and the cost meter aborts scripts the same way. A jump skips
+//! Rust destructors, so the callbacks own no values. They do their work in helper functions that
+//! return before any jump.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -53,8 +58,8 @@ struct Sandbox {
     shared: *mut CallbackState,
     /// The arena after the prelude has run, with the prelude's `main` function on the stack.
     initial_image: ArenaImage,
-    /// By source code: the arena with the compiled script on the stack above `main`, and the cost
-    /// of compiling it.
+    /// The cache of compiled scripts, keyed by source code. Each value is an image with the
+    /// compiled script on the stack above `main`, and the cost of compiling it.
     compiled: HashMap<Vec<u8>, (ArenaImage, usize)>,
     compiled_bytes: usize,
 }
@@ -83,8 +88,8 @@ impl Sandbox {
             results: Vec::new(),
             running: null_mut(),
         }));
-        // SAFETY: `shared` lives as long as the interpreter. The unprotected calls can fail only by
-        // running out of memory, and the arena is empty.
+        // SAFETY: `callback_state` lives as long as the interpreter. The unprotected calls can fail
+        // only by running out of memory, and the arena is empty.
         unsafe {
             let lua = lua_newstate(allocate, shared.cast());
             lua_gc(lua, LUA_GCSTOP, 0);
@@ -249,7 +254,7 @@ unsafe extern "C" fn allocate(
     old_size: usize,
     new_size: usize,
 ) -> *mut c_void {
-    // SAFETY: `shared` is the pointer that was passed to `lua_newstate`. The arena is never
+    // SAFETY: `callback_state` is the pointer that was passed to `lua_newstate`. The arena is never
     // borrowed across a call that allocates.
     unsafe {
         (*shared.cast::<CallbackState>())

@@ -8,6 +8,7 @@ use super::{RedisResult, ScriptHost, meter};
 
 /// The maximum nesting depth of tables.
 pub(super) const DEPTH_MAX: i32 = 128;
+/// The amount charged to the script's cost budget for passing one value from Lua to Rust.
 pub(in crate::redis) const VALUE_COST: usize = 64;
 
 pub(in crate::redis) enum Value<'l> {
@@ -20,6 +21,7 @@ pub(in crate::redis) enum Value<'l> {
     /// Key-value pairs, in the order of Lua's `next`.
     Table(Vec<(Value<'l>, Value<'l>)>),
     Function,
+    /// Stands in for a table that is nested deeper than `DEPTH_MAX`.
     TooDeep,
 }
 
@@ -61,7 +63,7 @@ impl<'l> Value<'l> {
     ///
     /// # Safety
     /// `stack_index` must be a valid positive index, and the stack must have two free slots for
-    /// each level of `depth`. `'l` must not outlive the script.
+    /// each level of `remaining_depth`. `'l` must not outlive the script.
     pub(super) unsafe fn read(
         lua: *mut lua_State,
         stack_index: i32,

@@ -1,4 +1,7 @@
-//! The coordinator's steps of a cross-shard transaction: import, decide and forget.
+//! The coordinator's steps of a cross-shard transaction (see `mod.rs` for the protocol). *Import*
+//! copies a participant's locked keys and values, the read set, into this group. *Decide* ends
+//! their use and returns the writes to them, the write set. *Forget* deletes the coordinator's
+//! record.
 
 use std::sync::Arc;
 
@@ -10,7 +13,8 @@ use crate::store::executor::Executor;
 
 impl Executor<'_> {
     /// Imports a participant's read set. Succeeds only in the term of the leader that requested the
-    /// lock, and only at a revision above all revisions of the locked keys.
+    /// lock, which is in `command.number`, and only at a revision above all revisions of the locked
+    /// keys.
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let TxnPayload {
             lock_id,
@@ -32,8 +36,9 @@ impl Executor<'_> {
         Some(Default::default())
     }
 
-    /// Ends the use of the imported keys. Returns the requested chunk of the write set, and the
-    /// highest revision in it. An unknown lock has an empty write set.
+    /// Ends the use of the imported keys, by setting the lock's `stage` to zero. Returns the
+    /// highest revision in the requested chunk of the write set, and that chunk. An unknown lock
+    /// has an empty write set.
     pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
         let (lock_id, chunk_index) = (
             LockId(command.value.try_into().ok()?),
@@ -74,7 +79,8 @@ impl Executor<'_> {
         ))
     }
 
-    /// Deletes the coordinator's record of a lock, after all its keys are resolved.
+    /// Deletes the coordinator's record of a lock, after the participants have applied the write
+    /// set.
     pub(super) fn forget(&mut self, command: &Command<'_>) -> StepResult {
         let lock_id = LockId(command.value.try_into().ok()?);
         Arc::make_mut(&mut self.open_batch.txn_locks)

@@ -1,9 +1,12 @@
-//! Executes cross-shard batches, and decides which batches are blocked by transaction locks.
+//! Executes cross-shard batches on the coordinator, and decides which batches are blocked by
+//! transaction locks. A key is *imported* if another shard has locked it for this coordinator and
+//! sent its value (see `mod.rs`). The imported values are the *read set*, and the writes to them
+//! are the *write set*.
 //!
 //! A cross-shard command runs through the same code as any other command. First its imported
-//! entries are staged in the overlay. After it has run, the overlay is rolled back, and each of its
-//! writes is routed: a write to a local key goes into the overlay again, and a write to an imported
-//! key goes into that lock's write set.
+//! entries are staged in the overlay, the in-memory layer of writes over RocksDB. After it has run,
+//! the overlay is rolled back, and each of its writes is routed: a write to a local key goes into
+//! the overlay again, and a write to an imported key goes into that lock's write set.
 
 use std::sync::Arc;
 
@@ -79,7 +82,7 @@ impl TxnLocks {
 }
 
 impl Executor<'_> {
-    /// Executes one cross-shard command, and consumes its sub-commands from `parts`.
+    /// Executes one cross-shard command, and consumes its sub-commands from `sub_commands`.
     pub(in crate::store) fn execute_cross_shard(
         &mut self,
         command: &Command<'_>,
@@ -134,7 +137,8 @@ impl Executor<'_> {
         }
     }
 
-    /// Converts a log time of this group to the log time of the group that serves `key`.
+    /// Converts a time on this group's replicated clock (log time) to the clock of the group that
+    /// serves `key`.
     pub(in crate::store) fn to_participant_time(&self, key: &[u8], time: u64) -> u64 {
         let imported = self.open_batch.txn_locks.find_imported(key, self.term);
         imported.map_or(time, |(_, lock, _)| {
@@ -143,7 +147,7 @@ impl Executor<'_> {
         })
     }
 
-    /// Stages the key's imported entry in the overlay, if `part` needs to read it. Returns a
+    /// Stages the key's imported entry in the overlay, if the command needs to read it. Returns a
     /// rejection if the command cannot run.
     fn stage_imported_entry(&mut self, part: &Command<'_>) -> Option<Outcome> {
         let is_blind_write =
@@ -182,6 +186,8 @@ impl Executor<'_> {
             .collect();
         if writes.iter().map(TxnItem::bytes).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
             writes.sort_by_key(|item| item.key);
+            // Keep the last write of each key. A change of only the TTL keeps the state of the
+            // write before it.
             writes.dedup_by(|later, kept| {
                 let is_same = later.key == kept.key;
                 match later.state {

@@ -1,9 +1,12 @@
-//! The transaction locks of a group: those that it prepared as a participant, and those that it
-//! imported as a coordinator. They are held in memory, and stored in the group's session keyspace.
+//! The cross-shard transaction locks of a group (see `mod.rs` for the protocol). A *prepared* lock
+//! is one that the group granted on its own keys, as a participant. An *imported* lock is one that
+//! it holds on another group's keys, as a coordinator, with their values and its writes to them
+//! (the *write set*). An *item* is one encoded key with its value (see `payload.rs`).
 //!
-//! The table and each lock in it are copy-on-write. Undo therefore just restores the old table,
-//! every read snapshot has its own version, and a lock that begins and ends within one apply batch
-//! is never written to RocksDB.
+//! The locks are held in memory, and stored among the group's own rows in RocksDB. The table and
+//! each lock in it are copy-on-write. Undo therefore just restores the old table, every read
+//! snapshot has its own version, and a lock that begins and ends between two RocksDB writes is
+//! never stored.
 //!
 //! ```text
 //! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
@@ -32,10 +35,11 @@ pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The participant's log time at prepare. The TTLs of the locked keys are frozen at this time.
+    /// The participant's replicated clock (log time) at the prepare step. The TTLs of the locked
+    /// keys are frozen at this time.
     pub(super) participant_time: u64,
-    /// For a prepared lock, the number of write set chunks resolved so far. For an imported lock,
-    /// the term in which it may be used, or zero once it is decided.
+    /// For a prepared lock, the number of write set chunks that the participant has applied so far.
+    /// For an imported lock, the Raft term in which it may be used, or zero after the decide step.
     pub(super) stage: u64,
     /// The first chunk holds the locked keys. The others hold the write set in order, one
     /// `TxnPayload` each.
@@ -113,8 +117,8 @@ impl TxnLock {
         item.encode_into(Arc::make_mut(&mut self.chunks[chunk]));
     }
 
-    /// Returns the form that is kept after decide: the write set, and the key bounds by which it is
-    /// routed to the participants.
+    /// Returns the reduced lock that is kept after the decide step. It has the write set, and only
+    /// the lowest and the highest key, which are enough to find the participants.
     pub(super) fn decided(&self) -> TxnLock {
         let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
         let mut decided = TxnLock::from_keys(0, key_bounds).expect("a lock has at least one key");
@@ -147,8 +151,9 @@ impl TxnLocks {
         self.blocks_key(key, u64::MAX)
     }
 
-    /// Returns true if `key` is locked, and either resolve may still write it at or below
-    /// `revision`, or its lock is partly resolved.
+    /// Returns true if a read of `key` that must see all writes up to `revision` has to wait. That
+    /// is the case if the key is locked, and either the transaction may write it at or below
+    /// `revision`, or its write set is only partly applied. With `u64::MAX`, every lock blocks.
     pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
@@ -169,7 +174,7 @@ impl TxnLocks {
             .map(|(_, lock)| lock)
     }
 
-    /// Finds an imported key that a record of `term` may use.
+    /// Finds an imported key that a log entry of `term` may use.
     pub(super) fn find_imported(
         &self,
         key: &[u8],
@@ -334,9 +339,9 @@ impl Store {
             .unwrap_or_default()
     }
 
-    /// Resolves a group's prepared locks directly, in a store whose shards are being merged.
-    /// Applies the coordinators' write sets to the keys for which `owns_key` is true, and deletes
-    /// the group's lock rows.
+    /// Finishes the transactions that have locked this group's keys, directly and without the Raft
+    /// log, in a store whose shards are being merged (see `merge.rs`). Applies the coordinators'
+    /// write sets to the keys for which `owns_key` is true, and deletes the group's lock rows.
     pub(in crate::store) fn resolve_txn_locks_offline(
         &self,
         group: u32,

@@ -1,21 +1,28 @@
-//! Cross-shard transactions, by two-phase commit in which the coordinator executes the transaction.
-//! The coordinator imports the participants' keys, and uses them as if they were its own.
+//! Cross-shard transactions, by two-phase commit. One shard, the *coordinator*, executes the
+//! transaction in its own Raft log. The other shards that have some of its keys are *participants*.
+//! Each step is a command in the log of one of these groups:
 //!
 //! ```text
 //! participant   prepare ─┐                                          ┌─ resolve ─┐
 //! coordinator            └─ import ── cross-shard batches ── decide ┘           └─ forget
+//!
+//! prepare   locks the keys and returns their values, the read set
+//! import    stores the read set, so that commands can use the keys as if they were local
+//! decide    ends that use, and returns the writes to the keys, the write set
+//! resolve   applies the write set and unlocks the keys
+//! forget    deletes the coordinator's record of the lock
 //! ```
-//! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches,
-//! `lock_table` holds a group's locks, and `payload` encodes read sets and write sets.
-//! `ts/kv/txn` proposes each step to the right group.
+//! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches of
+//! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
+//! sets. `ts/kv/txn` proposes each step to the right group.
 //!
 //! SAFETY: only one group controls a key at a time.
 //! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
 //!          value.
 //! Why:     from prepare until the last resolve, the participant rejects every command on the key.
 //!          The coordinator uses the key from import until decide, and reveals the write set only
-//!          after that. A cross-shard batch therefore takes effect at its record, like any other
-//!          batch.
+//!          after that. A cross-shard batch therefore takes effect at its position in the
+//!          coordinator's log, like any other batch.
 //! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
 //!          forgotten only after all its keys are resolved (ts/kv/txn/lock-attempt.ts,
 //!          ts/kv/txn/resolve.ts).

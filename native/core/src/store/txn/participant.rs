@@ -1,4 +1,6 @@
-//! The participant's steps of a cross-shard transaction: prepare and resolve.
+//! The participant's steps of a cross-shard transaction (see `mod.rs` for the protocol). *Prepare*
+//! locks keys and returns their values, the read set. *Resolve* applies the coordinator's writes to
+//! them, the write set, and unlocks them.
 
 use std::sync::Arc;
 
@@ -13,8 +15,9 @@ use crate::store::executor::Executor;
 use crate::store::keys::NEVER;
 
 impl Executor<'_> {
-    /// Locks the longest prefix of the requested keys that is in this shard and fits into one
+    /// Locks the requested keys in order, for as long as they are in this shard and fit into one
     /// payload, and returns the read set. Locks nothing if one of these keys is already locked.
+    /// `command.number` is the coordinator's group id.
     pub(super) fn prepare(
         &mut self,
         command: &Command<'_>,
@@ -64,9 +67,12 @@ impl Executor<'_> {
     /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
     /// the last chunk. Returns the end of this shard's range, where the next shard begins.
     ///
+    /// `payload.number` is the index of the chunk, `payload.count` is the number of chunks after
+    /// it, and `lock.stage` is the index of the next chunk to apply.
+    ///
     /// SAFETY: any node may deliver a chunk, at any time and more than once.
-    /// Claim:   each write is applied once, in order, and with a revision that this group has
-    ///          already passed.
+    /// Claim:   each write is applied once, in order, and with a revision below this group's
+    ///          current one.
     /// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
     ///          its revisions are below the current one. Lock ids are never reused.
     /// Tested:  tests/store/txn.rs
@@ -94,6 +100,7 @@ impl Executor<'_> {
         success
     }
 
+    /// Writes one item of a read set or write set to its key, and updates the key's expiry timer.
     pub(super) fn write_item(
         &mut self,
         TxnItem {

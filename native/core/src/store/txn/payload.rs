@@ -1,14 +1,15 @@
-//! The encoding of read sets (participant to coordinator) and write sets (coordinator to
-//! participant). Numbers are little-endian.
+//! The encoding of the data that the shards of a cross-shard transaction exchange (see `mod.rs`). A
+//! *read set* carries the values of locked keys from a participant to the coordinator, and a *write
+//! set* carries the new values back. Numbers are little-endian.
 //!
 //! ```text
 //! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
 //! payload  | lock id | number u64 | count u32 | items … |
 //! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expiry time u64 | key | value |
 //! ```
-//! In a read set, `number` is the participant's log time, `count` is the number of items, and the
-//! keys ascend. In a write set, `number` is the index of this chunk, and `count` is the number of
-//! chunks after it. Expiry times are always in the participant's log time.
+//! In a read set, `number` is the participant's log time (its replicated clock), `count` is the
+//! number of items, and the keys ascend. In a write set, `number` is the index of this chunk, and
+//! `count` is the number of chunks after it. Expiry times are always in the participant's log time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::keys::{NEVER, StoredValue, split_u64};
@@ -34,7 +35,7 @@ impl LockId {
     }
 
     /// Returns the revision of the prepare command. It is above all earlier revisions of the locked
-    /// keys, and below all that the transaction gives them.
+    /// keys, and below the revisions of the transaction's writes.
     pub(super) fn revision(self) -> u64 {
         (u128::from_le_bytes(self.0) >> 64) as u64
     }
@@ -53,7 +54,7 @@ pub(super) enum ItemState {
 #[derive(Clone, Copy)]
 pub(super) struct TxnItem<'p> {
     pub(super) state: ItemState,
-    /// The cause to record in the change log.
+    /// The cause of the write that is reported to watchers (see `change_log::cause`).
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
     pub(super) entry: StoredValue<'p>,
@@ -117,6 +118,7 @@ impl<'p> TxnItem<'p> {
     /// Decodes the item at the start of `bytes`.
     #[inline]
     pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnItem<'p>> {
+        // `header` packs the state, the cause, the key length and the value length.
         let (header, rest) = split_u64(bytes)?;
         let (revision, rest) = split_u64(rest)?;
         let (expires_at, rest) = split_u64(rest)?;
@@ -155,6 +157,7 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
         && decode_items(bytes).map(|item| item.bytes()).sum::<usize>() == bytes.len()
 }
 
+/// A read set, or one chunk of a write set. The module comment explains `number` and `count`.
 pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     pub(super) number: u64,
