@@ -40,18 +40,18 @@ async function writeUntilRejected(cluster: ProcessCluster): Promise<EraftError> 
 
 test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, and writes resume once there is space', async () => {
   const flags = ['--segment-bytes', '9MiB', '--memtable-bytes', '4MiB', '--flush-log-bytes', '4MiB'];
-  const fault = (id: number): 'full' | 'quota' => (id === 2 ? 'quota' : 'full');
+  const faultOf = (id: number): 'full' | 'quota' => (id === 2 ? 'quota' : 'full');
   await withCluster({ faultyDisks: true, flags }, async (cluster) => {
     await cluster.leader();
     const client = await cluster.client();
     await client.put('before', 'here');
-    for (const id of cluster.ids) cluster.setDiskFault(id, fault(id), true);
+    for (const id of cluster.ids) cluster.setDiskFault(id, faultOf(id), true);
     const rejection = await writeUntilRejected(cluster);
     assert.equal(rejection.code, 'ERAFT_DISK_FULL');
     assert.equal(rejection.outcome, 'not-applied');
     assert.equal(rejection.retryable, true);
     assert.equal(await client.as('utf8', 'utf8').get('before'), 'here');
-    for (const id of cluster.ids) cluster.setDiskFault(id, fault(id), false);
+    for (const id of cluster.ids) cluster.setDiskFault(id, faultOf(id), false);
     for (;;) {
       try {
         await client.put('after', 'again', { timeoutMs: 3_000 });

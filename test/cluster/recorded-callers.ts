@@ -14,7 +14,7 @@ const CALLERS_PER_CLIENT = 2;
 interface Caller {
   readonly id: number;
   readonly store: Store;
-  readonly memory: CallerState;
+  readonly state: CallerState;
 }
 
 /**
@@ -33,7 +33,7 @@ export class RecordedCallers {
       Array.from({ length: CALLERS_PER_CLIENT }, (_, callerIndex) => ({
         id: 100 * (i + 1) + callerIndex,
         store: client.as('utf8', 'utf8'),
-        memory: { revision: 0 },
+        state: { revision: 0 },
       })),
     );
     this.#workload = workload;
@@ -44,7 +44,7 @@ export class RecordedCallers {
   async run(calls: number): Promise<void> {
     await Promise.all(
       this.#callers.map(async (caller) => {
-        for (let i = 0; i < calls; i++) await this.#call(caller, this.#workload.next(caller.memory));
+        for (let i = 0; i < calls; i++) await this.#call(caller, this.#workload.next(caller.state));
       }),
     );
   }
@@ -61,15 +61,15 @@ export class RecordedCallers {
     await Promise.all(this.#callers.map((caller) => this.#call(caller, this.#workload.readAll())));
   }
 
-  async #call({ id, store, memory }: Caller, task: WorkloadRequest): Promise<void> {
-    const op = this.#history.call(id, task.input, performance.now());
+  async #call({ id, store, state }: Caller, request: WorkloadRequest): Promise<void> {
+    const op = this.#history.call(id, request.input, performance.now());
     try {
-      const output = await task.call(store);
+      const output = await request.call(store);
       this.#history.returned(op, output, performance.now());
-      memory.revision = Math.max(memory.revision, maxRevisionOf(output));
+      state.revision = Math.max(state.revision, maxRevisionOf(output));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      recordFailure(this.#history, op, task, error, performance.now());
+      recordFailure(this.#history, op, request, error, performance.now());
     }
     this.#completed++;
     if (this.#waiter !== null && this.#completed >= this.#waiter.target) {

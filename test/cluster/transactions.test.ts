@@ -46,7 +46,7 @@ async function runUnderFaults(
 ): Promise<void> {
   const prng = new Prng(SEED, 'nemesis');
   const completions = new EventEmitter();
-  const progress = (): Promise<unknown> => Promise.all(tasks.map((_, i) => once(completions, `${i}`)));
+  const allTasksAdvance = (): Promise<unknown> => Promise.all(tasks.map((_, i) => once(completions, `${i}`)));
   const splits = prng.shuffled(ACCOUNT_PREFIXES.slice(1).filter((prefix) => !INITIAL_SPLITS.includes(prefix)));
   let isStopped = false;
   const running = Promise.all(
@@ -55,9 +55,9 @@ async function runUnderFaults(
     }),
   );
   const awaitProgressAfter = (event: Promise<unknown>): Promise<unknown> =>
-    Promise.race([running, event.then(progress)]);
+    Promise.race([running, event.then(allTasksAdvance)]);
   try {
-    await awaitProgressAfter(progress());
+    await awaitProgressAfter(allTasksAdvance());
     for (let round = 0; round < ROUNDS; round++) {
       for (const key of splits.splice(0, 2)) await awaitProgressAfter(client.cluster.split(key));
       const { id, leader } = prng.pick((await client.cluster.shards()).shards);
@@ -79,10 +79,10 @@ async function runUnderFaults(
 }
 
 /** Retries `read` if its read snapshot is lost, which happens when the replica that holds it stops or moves. */
-async function retryOnSnapshotLost<T>(entries: () => Promise<T>): Promise<T> {
+async function retryOnSnapshotLost<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
-      return await entries();
+      return await read();
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_SNAPSHOT_LOST') throw error;
     }
@@ -101,9 +101,9 @@ async function withRestoredBackup(backup: Buffer, check: (kv: TextKeyValue) => P
 }
 
 test(`under faults, each transfer is applied once, and getMany, snapshot scans and backups see a sum of 0; ERAFT_SEED=${SEED}`, async (t) => {
-  const { cluster, client, kvs } = await startShardedCluster(t);
+  const { cluster, client, kvs: kvClients } = await startShardedCluster(t);
   const prng = new Prng(SEED, 'transfers');
-  const workers = [...kvs, ...kvs].map((kv, i) => ({
+  const workers = [...kvClients, ...kvClients].map((kv, i) => ({
     kv,
     counterKey: `${ACCOUNT_PREFIXES[3 * i]}/tally`,
     completed: 0,
@@ -114,9 +114,9 @@ test(`under faults, each transfer is applied once, and getMany, snapshot scans a
       await transfer(worker.kv, prng, worker.counterKey);
       worker.completed++;
     }),
-    async () => assert.equal(await sumByGetMany(kvs[0]), 0, 'getMany'),
+    async () => assert.equal(await sumByGetMany(kvClients[0]), 0, 'getMany'),
     async () => {
-      assert.equal(await retryOnSnapshotLost(() => sumByScan(kvs[1])), 0, 'snapshot scan');
+      assert.equal(await retryOnSnapshotLost(() => sumByScan(kvClients[1])), 0, 'snapshot scan');
       const completed = workers[0]?.completed ?? 0;
       const bytes = Buffer.from(await retryOnSnapshotLost(() => new Response(client.backup()).arrayBuffer()));
       const entries = readBackupEntries(bytes);
@@ -146,19 +146,19 @@ test(`under faults, each transfer is applied once, and getMany, snapshot scans a
 });
 
 test(`under faults, conditional transactions allow neither write skew nor lost updates; ERAFT_SEED=${SEED}`, async (t) => {
-  const { cluster, client, kvs } = await startShardedCluster(t);
+  const { cluster, client, kvs: kvClients } = await startShardedCluster(t);
   const prng = new Prng(SEED, 'doctors');
   // Write skew: two doctors are on call. Concurrently, each goes off call on the condition that the other is still on
   // call.
   const checkWriteSkew = async (): Promise<void> => {
     const [doctorA = '', doctorB = ''] = prng.shuffled(ACCOUNT_PREFIXES).map((prefix) => `${prefix}/doctor`);
-    await kvs[0].transact([doctorA, doctorB].map((key) => ({ put: key, value: 'on call' })));
+    await kvClients[0].transact([doctorA, doctorB].map((key) => ({ put: key, value: 'on call' })));
     const results = await Promise.all([
-      kvs[0].transact([{ delete: doctorA }], { when: [{ key: doctorB, exists: true }] }),
-      kvs[1].transact([{ delete: doctorB }], { when: [{ key: doctorA, exists: true }] }),
+      kvClients[0].transact([{ delete: doctorA }], { when: [{ key: doctorB, exists: true }] }),
+      kvClients[1].transact([{ delete: doctorB }], { when: [{ key: doctorA, exists: true }] }),
     ]);
     assert.equal(results.filter(({ ok }) => ok).length, 1, 'write skew');
-    const deleted = (await kvs[1].getMany([doctorA, doctorB])).map((entry) => entry === undefined);
+    const deleted = (await kvClients[1].getMany([doctorA, doctorB])).map((entry) => entry === undefined);
     assert.deepEqual(
       deleted,
       results.map(({ ok }) => ok),
@@ -177,15 +177,16 @@ test(`under faults, conditional transactions allow neither write skew nor lost u
     if (ok) for (const key of keys) counts.set(key, (counts.get(key) ?? 0) + 1);
     else conflicts++;
   };
-  await runUnderFaults(cluster, client, [checkWriteSkew, ...[...kvs, ...kvs].map(incrementTask)]);
-  for (const [key, completed] of counts) assert.equal(await kvs[0].get(key), `${completed}`, `lost update of ${key}`);
+  await runUnderFaults(cluster, client, [checkWriteSkew, ...[...kvClients, ...kvClients].map(incrementTask)]);
+  for (const [key, completed] of counts)
+    assert.equal(await kvClients[0].get(key), `${completed}`, `lost update of ${key}`);
   assert.ok(conflicts > 0, 'the test must cause at least one conflict');
   t.diagnostic(`final counts ${[...counts.values()]}, with ${conflicts} conflicts`);
 });
 
 test('a client that is killed with transactions in flight leaves no key locked', async (t) => {
-  const { cluster, kvs } = await startShardedCluster(t);
-  const [kv] = kvs;
+  const { cluster, kvs: kvClients } = await startShardedCluster(t);
+  const [kv] = kvClients;
   const worker = spawn(process.execPath, [CRASHING_CLIENT, ...cluster.endpoints], { stdio: 'inherit' });
   t.after(() => worker.kill('SIGKILL'));
   assert.deepEqual(await once(worker, 'exit'), [null, 'SIGKILL']);

@@ -8,7 +8,7 @@ for (const backend of HTTP_BACKENDS) {
   test(`the web console's files are under 60 kB gzipped, and are served before the node has started: ${backend}`, async () => {
     await using server = await Server.listen({ server: backend });
     let bytes = 0;
-    for (const path of ['/', '/page.js', '/page.css', '/icon.svg']) {
+    for (const path of ['/', '/console.js', '/console.css', '/icon.svg']) {
       const { body, headers } = await http(server.port, path, { headers: { 'Accept-Encoding': 'gzip, br' } });
       assert.deepEqual(gunzipSync(body), (await http(server.port, path)).body);
       assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/);

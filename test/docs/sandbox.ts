@@ -137,7 +137,7 @@ export class Sandbox implements AsyncDisposable {
     const dir = join(this.#dir, `machine-${number}`);
     for (const name of ['lib', 'etc']) mkdirSync(join(dir, name), { recursive: true });
     const nsenterArgs = ['-t', String(await this.#initPid), '-U', '-m', '-p', '--preserve-credentials'];
-    const addMachine = new Machine(this.#spawn('nsenter', ...nsenterArgs, 'unshare', '-nm', 'bash'), dir);
+    const machine = new Machine(this.#spawn('nsenter', ...nsenterArgs, 'unshare', '-nm', 'bash'), dir);
     const steps = [
       `cd '${dir}'`,
       'mount --bind lib /var/lib',
@@ -148,8 +148,8 @@ export class Sandbox implements AsyncDisposable {
       `ip address add 10.0.0.${number}/8 dev eth0 && ip link set eth0 up && ip link set lo up`,
       `cd '${this.#projectDir}'`,
     ];
-    await addMachine.run(steps.join(' && '));
-    return addMachine;
+    await machine.run(steps.join(' && '));
+    return machine;
   }
 
   addThreeMachines(): Promise<[Machine, Machine, Machine]> {

@@ -79,14 +79,14 @@ async function runRounds(
   options: EnduranceOptions,
   cluster: EnduranceCluster,
   workloads: Workloads,
-  [operator, ...clients]: Client[],
+  [adminClient, ...clients]: Client[],
 ): Promise<ResourceSample[]> {
   const [longLivedMachine, ...others] = cluster.machines;
-  assert.ok(operator && longLivedMachine);
+  assert.ok(adminClient && longLivedMachine);
   const prng = new Prng(options.seed, 'events');
   const holdFault = async (): Promise<void> =>
     void (await Promise.all([delay(prng.below(options.faultMsMax)), workloads.waitForProgress()]));
-  const context: EventContext = { cluster, workloads, operator, holdFault };
+  const context: EventContext = { cluster, workloads, adminClient, holdFault };
   const startedAt = performance.now();
   const elapsedMinutes = (): number => (performance.now() - startedAt) / 60_000;
   const runEvent = async (name: string, event: () => Promise<void>): Promise<void> => {
@@ -103,8 +103,8 @@ async function runRounds(
   };
 
   await runEvent('bootstrapped', async () => {
-    await operator.cluster.setVoters(MACHINE_COUNT);
-    for (const splitKey of SHARD_PREFIXES.slice(1)) await operator.cluster.split(splitKey);
+    await adminClient.cluster.setVoters(MACHINE_COUNT);
+    for (const splitKey of SHARD_PREFIXES.slice(1)) await adminClient.cluster.split(splitKey);
     await workloads.start(clients);
   });
   await runEvent('upgraded', () => upgrade(context));
@@ -136,11 +136,11 @@ async function runWithWatchdog(name: string, workloads: Workloads, work: Promise
   }
 }
 
-async function verifyFinalState({ cluster, workloads, operator }: EventContext): Promise<void> {
-  const kv = operator.as('utf8', 'utf8');
+async function verifyFinalState({ cluster, workloads, adminClient }: EventContext): Promise<void> {
+  const kv = adminClient.as('utf8', 'utf8');
   await workloads.stop();
   await workloads.verify(kv);
-  await withRestoredBackup(cluster, operator, async (restored) =>
+  await withRestoredBackup(cluster, adminClient, async (restored) =>
     assert.equal(await digestOf(restored), await digestOf(kv)),
   );
 }

@@ -14,7 +14,7 @@ import { COUNTERS, type Workloads } from './workloads.js';
 export interface EventContext {
   readonly cluster: EnduranceCluster;
   readonly workloads: Workloads;
-  readonly operator: Client;
+  readonly adminClient: Client;
   /** Resolves when the current fault has lasted long enough and should be healed. */
   holdFault(): Promise<void>;
 }
@@ -25,9 +25,12 @@ const POLL_MS = 200;
 /**
  * Waits until all nodes are reachable voters that have caught up, every shard has three voters, and no disk is full.
  */
-export async function waitUntilHealthy({ cluster, operator }: EventContext): Promise<void> {
+export async function waitUntilHealthy({ cluster, adminClient }: EventContext): Promise<void> {
   for (; ; await delay(POLL_MS)) {
-    const [{ nodes, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
+    const [{ nodes, learners = [] }, { shards }] = await Promise.all([
+      adminClient.status(),
+      adminClient.cluster.shards(),
+    ]);
     const healthyNodes = nodes.filter(
       (node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0,
     );
@@ -74,17 +77,17 @@ export const NON_FATAL_EVENTS = {
     process.kill(server.pid, 'SIGCONT');
   },
 
-  async 'certificate renewed'({ cluster, operator }: EventContext, machine: Machine): Promise<void> {
+  async 'certificate renewed'({ cluster, adminClient }: EventContext, machine: Machine): Promise<void> {
     const expiry = async (): Promise<unknown> =>
-      (await operator.status()).nodes.find(({ id }) => id === machine.id)?.tls?.expiresAt;
+      (await adminClient.status()).nodes.find(({ id }) => id === machine.id)?.tls?.expiresAt;
     const before = await expiry();
     await cluster.renewCertificate(machine);
     while ([before, undefined].includes(await expiry())) await delay(POLL_MS);
   },
 
-  async 'backed up'({ cluster, workloads, operator }: EventContext): Promise<void> {
+  async 'backed up'({ cluster, workloads, adminClient }: EventContext): Promise<void> {
     const before = [...workloads.acknowledgedCounts];
-    await withRestoredBackup(cluster, operator, async (kv) => {
+    await withRestoredBackup(cluster, adminClient, async (kv) => {
       for (const [i, entry] of (await kv.getMany(COUNTERS)).entries())
         assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTERS[i]}`);
       assert.equal(await sumByGetMany(kv), 0, 'the balances in the backup must sum to 0');
@@ -100,26 +103,26 @@ export const FATAL_EVENTS = {
     await context.cluster.start(machine);
   },
 
-  async replaced({ cluster, operator }: EventContext, machine: Machine): Promise<void> {
+  async replaced({ cluster, adminClient }: EventContext, machine: Machine): Promise<void> {
     const lostId = machine.id;
     await machine.server?.stop('SIGKILL');
     await cluster.startAsNewNode(machine);
     // The long timeout is needed because the call waits until the shards are fully replicated again.
-    await operator.cluster.replace(lostId, machine.id, { timeoutMs: EVENT_TIMEOUT_MS });
+    await adminClient.cluster.replace(lostId, machine.id, { timeoutMs: EVENT_TIMEOUT_MS });
   },
 };
 
 /** Performs a rolling upgrade, as described in docs/upgrades.md. */
 export async function upgrade(context: EventContext): Promise<void> {
-  const { cluster, operator } = context;
-  const { featureLevel } = await operator.status();
+  const { cluster, adminClient } = context;
+  const { featureLevel } = await adminClient.status();
   cluster.installNextVersion();
   for (const machine of cluster.machines) {
     await machine.server?.stop();
     await cluster.start(machine);
     await waitUntilHealthy(context);
   }
-  while ((await operator.status()).featureLevel === featureLevel) await delay(POLL_MS);
+  while ((await adminClient.status()).featureLevel === featureLevel) await delay(POLL_MS);
 }
 
 /**

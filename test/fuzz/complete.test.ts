@@ -46,7 +46,7 @@ const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWit
 const capturesIn = (text: string, pattern: RegExp): string[] =>
   [...text.matchAll(pattern)].map(([, name = '']) => name);
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
-const sources = (directory: string, extension: string): string[] =>
+const sourceFiles = (directory: string, extension: string): string[] =>
   listFiles(directory, [extension]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
 const RUST_FUZZERS = listFiles('native/core/src', ['fuzz.rs']);
 
@@ -55,7 +55,7 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
     const text = readText(path);
     return { text, files: importsOf(text).map(({ specifier }) => resolveImport(path, specifier)) };
   });
-  const missing = sources('ts', '.ts').flatMap((file) => {
+  const missing = sourceFiles('ts', '.ts').flatMap((file) => {
     const text = readText(file);
     const importingTargets = targets.filter(({ files }) => files.includes(file));
     const names = capturesIn(
@@ -74,7 +74,7 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
 });
 
 test('every Rust decoder is called or listed in the fuzz.rs of its module', () => {
-  const missing = sources('native/core/src', '.rs').flatMap((file) => {
+  const missing = sourceFiles('native/core/src', '.rs').flatMap((file) => {
     const moduleName = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
     const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${moduleName}/`))
       .map(readText)

@@ -96,9 +96,9 @@ export function streamDecoder<T>(
     decode: (input) => read([input]),
     async check(value, input) {
       // Derive a chunk size of 1 to 29 bytes from the input, so that a failure can be reproduced.
-      const size = 1 + (input.reduce((sum, byte) => sum + byte, 0) % 29);
-      const chunks = Array.from({ length: Math.ceil(input.length / size) }, (_, i) =>
-        Buffer.from(input.subarray(i * size, (i + 1) * size)),
+      const chunkBytes = 1 + (input.reduce((sum, byte) => sum + byte, 0) % 29);
+      const chunks = Array.from({ length: Math.ceil(input.length / chunkBytes) }, (_, i) =>
+        Buffer.from(input.subarray(i * chunkBytes, (i + 1) * chunkBytes)),
       );
       assert.deepEqual(await read(chunks), value);
     },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { createAuthority, issueCertificate } from '../../ts/cli/certificate-authority.js';
-import { parseCredentials } from '../../ts/tls/credentials.js';
+import { credentialsFromPem } from '../../ts/tls/credentials.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { SEED } from '../support/seeds.js';
@@ -31,7 +31,7 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
   for (const part of ['ca', 'cert'] as const) {
     const pemOf = (der: Buffer): string =>
       `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
-    const decode = (der: Buffer): number => parseCredentials({}, { ...pems, [part]: pemOf(der) }, 1).expiresAt;
+    const decode = (der: Buffer): number => credentialsFromPem({}, { ...pems, [part]: pemOf(der) }, 1).expiresAt;
     const { raw } = new X509Certificate(pems[part]);
     const invalidExpiry = Buffer.from(
       raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'),

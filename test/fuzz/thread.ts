@@ -10,7 +10,7 @@ import { TARGETS } from './targets/index.js';
  * like one.
  */
 const HANG_SECONDS = 10;
-const EXAMINE_EVERY = 32;
+const CHECK_INVARIANTS_EVERY = 32;
 /** Larger than any input that a mutation sequence can produce. */
 const INPUT_BYTES_MAX = 64 * 1024;
 
@@ -31,12 +31,12 @@ export async function runInThread(run: FuzzRun): Promise<FuzzResult> {
     counters: new Uint32Array(new SharedArrayBuffer(12)),
     input: new Uint8Array(new SharedArrayBuffer(INPUT_BYTES_MAX)),
   };
-  const started = cpuSeconds();
+  const startCpuSeconds = cpuSeconds();
   const worker = new Worker(new URL(import.meta.url), {
     workerData: { run, shared },
     resourceLimits: { maxOldGenerationSizeMb: 256 },
   });
-  let [lastCount, lastProgressSeconds] = [0, started];
+  let [lastCount, lastProgressSeconds] = [0, startCpuSeconds];
   const watchdog = setInterval(() => {
     const count = Atomics.load(shared.counters, 0);
     if (count !== lastCount) [lastCount, lastProgressSeconds] = [count, cpuSeconds()];
@@ -45,15 +45,15 @@ export async function runInThread(run: FuzzRun): Promise<FuzzResult> {
   }, 1_000);
   try {
     const [result] = await once(worker, 'message');
-    return { ...result, seconds: cpuSeconds() - started };
+    return { ...result, seconds: cpuSeconds() - startCpuSeconds };
   } catch (error) {
     const [executions = 0, decoderIndex = 0, length] = shared.counters;
-    const line = `${Object.keys(TARGETS[run.target] ?? {})[decoderIndex]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
+    const corpusLine = `${Object.keys(TARGETS[run.target] ?? {})[decoderIndex]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
     return {
       executions,
       accepted: 0,
-      seconds: cpuSeconds() - started,
-      findings: [`${error}\nfor test/fuzz/corpus.txt: ${line}`],
+      seconds: cpuSeconds() - startCpuSeconds,
+      findings: [`${error}\nfor test/fuzz/corpus.txt: ${corpusLine}`],
     };
   } finally {
     clearInterval(watchdog);
@@ -79,7 +79,7 @@ async function fuzzTarget(
       const { accepted } = await fuzz(name, decoder, {
         seed,
         executions: totalExecutions / decoders.length,
-        checkEvery: EXAMINE_EVERY,
+        checkEvery: CHECK_INVARIANTS_EVERY,
         onInput,
       });
       result.accepted += accepted;

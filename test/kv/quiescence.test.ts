@@ -95,7 +95,7 @@ test('a full disk is logged once per node, not once per shard', async () => {
   const metaLeader = sim.waitForLeader();
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('m') });
   const logLineCount = (health: string): number =>
-    sim.node(metaLeader).log.filter((line) => line.includes(`"health":"${health}"`)).length;
+    sim.node(metaLeader).logLines.filter((line) => line.includes(`"health":"${health}"`)).length;
   const replicas = sim.node(metaLeader).multiRaft?.replicas ?? [];
   const freeDisk = fillDisk(sim, metaLeader);
   for (const replica of replicas) replica.schedule();

@@ -54,7 +54,7 @@ test('the feature level rises when the last node is upgraded, and a node can be 
   await restart(sim, 2, NEXT_BUILD);
   sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
   for (const id of sim.ids) {
-    const logLines = sim.node(id).log.filter((line) => line.includes(`"featureLevel":${NEW_LEVEL}`));
+    const logLines = sim.node(id).logLines.filter((line) => line.includes(`"featureLevel":${NEW_LEVEL}`));
     assert.equal(logLines.length, 1, logLines.join('\n'));
   }
   write();

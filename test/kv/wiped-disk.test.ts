@@ -29,7 +29,7 @@ test('a node restarted with a wiped disk neither votes nor acknowledges, and it 
     .service.status()
     .peers.find((peer) => peer.id === wiped);
   assert.match(peerStatus?.refused ?? '', /^ERAFT_IDENTITY_MISMATCH/);
-  assert.ok(sim.node(leader).log.some((line) => line.includes('ERAFT_IDENTITY_MISMATCH')));
+  assert.ok(sim.node(leader).logLines.some((line) => line.includes('ERAFT_IDENTITY_MISMATCH')));
 
   // The acknowledged write may have been only on the leader and the wiped disk, so no election may succeed while the
   // leader is down.

@@ -71,7 +71,7 @@ redisTest(
     subscriber.write('subscribe c\r\n');
     await once(subscriber, 'readable');
     while ((await redis.publish('c', large)) > 0);
-    while (!/dropped_total\S* 2\n.*held_bytes\S* 0\n/s.test(await metrics()));
+    while (!/dropped_total\S* 2\n.*memory_bytes\S* 0\n/s.test(await metrics()));
     for (const socket of [reader, subscriber]) socket.destroy();
   },
   { limits: { redisBytesTotalMax: 12 * MiB } },

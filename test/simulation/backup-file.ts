@@ -43,11 +43,11 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
 /** Returns the key range of the snapshot that starts at `offset`. One u32 packs the two keys' lengths, 15 bits each. */
 function readKeyRange(file: Buffer, offset: number): { readonly start: string; readonly end: string } {
   const lengths = file.readUInt32LE(offset + BOUND_LENGTHS_OFFSET);
-  const startAt = offset + CONF_OFFSET + file.readUInt32LE(offset + CONF_LENGTH_OFFSET);
-  const endAt = startAt + (lengths & 0x7fff);
+  const startKeyOffset = offset + CONF_OFFSET + file.readUInt32LE(offset + CONF_LENGTH_OFFSET);
+  const endKeyOffset = startKeyOffset + (lengths & 0x7fff);
   return {
-    start: file.toString('latin1', startAt, endAt),
-    end: file.toString('latin1', endAt, endAt + ((lengths >> 15) & 0x7fff)),
+    start: file.toString('latin1', startKeyOffset, endKeyOffset),
+    end: file.toString('latin1', endKeyOffset, endKeyOffset + ((lengths >> 15) & 0x7fff)),
   };
 }
 
@@ -56,9 +56,9 @@ function readKeyRange(file: Buffer, offset: number): { readonly start: string; r
  *
  * A chunk header has the compression type at byte 8 (1 is LZ4), the raw length at 16 and the stored length at 20.
  */
-function readSnapshotFile(file: Buffer, from: number, entries: Map<string, BackupEntry>): number {
-  assert.equal(file.toString('latin1', from, from + 8), 'ERAFTSNP');
-  let offset = from + file.readUInt32LE(from + HEADER_BYTES_OFFSET);
+function readSnapshotFile(file: Buffer, snapshotStart: number, entries: Map<string, BackupEntry>): number {
+  assert.equal(file.toString('latin1', snapshotStart, snapshotStart + 8), 'ERAFTSNP');
+  let offset = snapshotStart + file.readUInt32LE(snapshotStart + HEADER_BYTES_OFFSET);
   for (; file.toString('latin1', offset, offset + 4) === 'eCHK'; ) {
     const storedBytes = file.readUInt32LE(offset + 20);
     const bytes = file.subarray(offset + CHUNK_HEADER_BYTES, offset + CHUNK_HEADER_BYTES + storedBytes);
@@ -89,10 +89,10 @@ function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
 /** Decompresses one LZ4 block: a series of literal runs, each followed by a match that copies earlier output. */
 function decompressLz4(block: Buffer, length: number): Buffer {
   const out = Buffer.alloc(length);
-  let [offset, end] = [0, 0];
-  const readLength = (count: number): number => {
-    let total = count;
-    if (count === 15) {
+  let [offset, outLength] = [0, 0];
+  const readLength = (nibble: number): number => {
+    let total = nibble;
+    if (nibble === 15) {
       let byte: number;
       do {
         byte = block[offset++] ?? 0;
@@ -103,15 +103,15 @@ function decompressLz4(block: Buffer, length: number): Buffer {
   };
   while (offset < block.length) {
     const token = block[offset++] ?? 0;
-    const literals = readLength(token >> 4);
-    end += block.copy(out, end, offset, offset + literals);
-    offset += literals;
+    const literalLength = readLength(token >> 4);
+    outLength += block.copy(out, outLength, offset, offset + literalLength);
+    offset += literalLength;
     if (offset >= block.length) break; // the last run has no match
-    const from = end - block.readUInt16LE(offset);
+    const matchStart = outLength - block.readUInt16LE(offset);
     offset += 2;
-    const copied = 4 + readLength(token & 15);
-    for (let i = 0; i < copied; i++) out[end++] = out[from + i] ?? 0; // source and target may overlap
+    const matchLength = 4 + readLength(token & 15);
+    for (let i = 0; i < matchLength; i++) out[outLength++] = out[matchStart + i] ?? 0; // source and target may overlap
   }
-  assert.equal(end, length);
+  assert.equal(outLength, length);
   return out;
 }

@@ -131,10 +131,10 @@ export class Cluster implements AsyncDisposable {
 
   describe(): string {
     return [...this.nodes]
-      .map(({ id, kvNode, log }) => {
+      .map(({ id, kvNode, logLines }) => {
         const status = kvNode?.service.status();
         const summary = status === undefined ? 'down' : JSON.stringify({ ...status, peers: undefined });
-        return `${id}: ${summary}\n  ${log.slice(-8).join('\n  ')}`;
+        return `${id}: ${summary}\n  ${logLines.slice(-8).join('\n  ')}`;
       })
       .join('\n');
   }

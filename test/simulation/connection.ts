@@ -27,8 +27,8 @@ export abstract class SimulatedConnection {
   protected serverClock: ProcessClock | null = null;
   readonly #options: ConnectionOptions;
   #hasLostData = false;
-  #lastServerArrival = 0;
-  #lastClientArrival = 0;
+  #lastServerArrivalMs = 0;
+  #lastClientArrivalMs = 0;
 
   constructor(options: ConnectionOptions) {
     this.#options = options;
@@ -81,8 +81,8 @@ export abstract class SimulatedConnection {
   /** Runs `run` in the client's process, unless the connection is closed by then. */
   protected toClient(run: () => void): void {
     const { time, latencyMs } = this.#options;
-    this.#lastClientArrival = Math.max(this.#lastClientArrival, time.now() + latencyMs());
-    time.at(this.#lastClientArrival, () =>
+    this.#lastClientArrivalMs = Math.max(this.#lastClientArrivalMs, time.now() + latencyMs());
+    time.at(this.#lastClientArrivalMs, () =>
       this.#deliver(() =>
         this.clientClock.poll(() => {
           if (!this.closed) run();
@@ -103,8 +103,8 @@ export abstract class SimulatedConnection {
 
   #transmitToServer(run: () => void): void {
     const { time, latencyMs } = this.#options;
-    this.#lastServerArrival = Math.max(this.#lastServerArrival, time.now() + latencyMs());
-    time.at(this.#lastServerArrival, () => this.#deliver(run));
+    this.#lastServerArrivalMs = Math.max(this.#lastServerArrivalMs, time.now() + latencyMs());
+    time.at(this.#lastServerArrivalMs, () => this.#deliver(run));
   }
 
   #deliver(run: () => void): void {

@@ -69,10 +69,15 @@ export class CoordinationWorkload {
 
   start(store: Store, clock: ProcessClock): void {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
-    const think = (ms: number): Promise<void> =>
-      new Promise((resolve) => clock.after(this.#prng.exponential(ms), resolve));
-    const repeat = async (ms: number, shouldContinue: () => boolean, work: () => Promise<void>): Promise<void> => {
-      for (await think(ms); shouldContinue(); await think(ms)) await work().catch(ignoreExpectedError);
+    const sleepRandom = (meanMs: number): Promise<void> =>
+      new Promise((resolve) => clock.after(this.#prng.exponential(meanMs), resolve));
+    const repeat = async (
+      meanPauseMs: number,
+      shouldContinue: () => boolean,
+      work: () => Promise<void>,
+    ): Promise<void> => {
+      for (await sleepRandom(meanPauseMs); shouldContinue(); await sleepRandom(meanPauseMs))
+        await work().catch(ignoreExpectedError);
     };
     Promise.all([
       repeat(
@@ -83,12 +88,12 @@ export class CoordinationWorkload {
       repeat(
         500,
         () => this.#isWriting,
-        () => this.#lock(store, () => think(200)),
+        () => this.#lock(store, () => sleepRandom(200)),
       ),
       repeat(
         100,
         () => !this.#abort.signal.aborted,
-        () => this.#watch(store, () => think(100)),
+        () => this.#watch(store, () => sleepRandom(100)),
       ),
     ]).catch(this.#deps.onUnexpectedError);
   }

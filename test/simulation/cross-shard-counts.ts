@@ -41,7 +41,7 @@ export function countCall(
   else if (input.op === 'scan' && input.snapshot === true) addCount(counts, 'snapshot scans');
 }
 
-export function countLog(counts: CrossShardCounts, log: readonly AppliedCommand[]): void {
+export function countLoggedCommands(counts: CrossShardCounts, log: readonly AppliedCommand[]): void {
   const countKind = (wantedKind: number): number => log.filter(({ kind }) => kind === wantedKind).length;
   addCount(counts, 'cross-shard commands', log.filter(isCrossShard).length);
   addCount(counts, 'prepares', countKind(COMMAND.prepare));

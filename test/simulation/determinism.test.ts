@@ -41,8 +41,8 @@ test('a seed produces the same trace in any process, and different seeds produce
 
 test('writing a log does not change the run', async () => {
   const lines: string[] = [];
-  const plain = await runSeed(drawOptions(5));
-  const logged = await runSeed(drawOptions(5), { write: (line) => lines.push(line) });
-  assert.deepEqual(fingerprint(logged), fingerprint(plain));
+  const withoutLog = await runSeed(drawOptions(5));
+  const withLog = await runSeed(drawOptions(5), { write: (line) => lines.push(line) });
+  assert.deepEqual(fingerprint(withLog), fingerprint(withoutLog));
   assert.ok(lines.length > 1_000);
 });

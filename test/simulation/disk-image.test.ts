@@ -18,9 +18,9 @@ const header = (index: number, term: number): EntryHeader => ({
 const hardState = (term: number, vote: number): HardState => ({ term, vote, commit: 0 });
 
 /** Returns a recovered log whose entries have the given terms, starting at index 1. */
-function recoveredState(entries: readonly number[], { term, vote }: HardState): RecoveredLog {
-  const termRuns = new Float64Array(entries.flatMap((entryTerm, i) => [i + 1, entryTerm]));
-  return { term, vote, commit: 0, lastIndex: entries.length, termRuns, compactedIndex: 0, compactedTerm: 0 };
+function recoveredState(entryTerms: readonly number[], { term, vote }: HardState): RecoveredLog {
+  const termRuns = new Float64Array(entryTerms.flatMap((entryTerm, i) => [i + 1, entryTerm]));
+  return { term, vote, commit: 0, lastIndex: entryTerms.length, termRuns, compactedIndex: 0, compactedTerm: 0 };
 }
 
 /**
@@ -28,11 +28,11 @@ function recoveredState(entries: readonly number[], { term, vote }: HardState): 
  * 1. The pending one has entries 2 and 3 of term 2, and a vote for node 3 in term 2.
  */
 function createImage(): DiskImage {
-  const disk = new DiskImage();
-  disk.submit({ walSequence: 1, hardState: hardState(1, 2), headers: [header(1, 1), header(2, 1)], batches: [] });
-  disk.markDurable(1, 1);
-  disk.submit({ walSequence: 2, hardState: hardState(2, 3), headers: [header(2, 2), header(3, 2)], batches: [] });
-  return disk;
+  const image = new DiskImage();
+  image.submit({ walSequence: 1, hardState: hardState(1, 2), headers: [header(1, 1), header(2, 1)], batches: [] });
+  image.markDurable(1, 1);
+  image.submit({ walSequence: 2, hardState: hardState(2, 3), headers: [header(2, 2), header(3, 2)], batches: [] });
+  return image;
 }
 
 test('recovering the durable state plus any prefix of the pending writes is accepted', () => {
@@ -63,40 +63,40 @@ test('recovering with a lost entry, a lost vote or an entry that was never writt
 });
 
 test('a vote may become durable before the entries that were submitted with it', () => {
-  const disk = createImage();
-  disk.markDurable(1, 2);
-  assert.deepEqual([disk.durableHardState.term, disk.durableHardState.vote, disk.durable.length], [2, 3, 2]);
-  assert.equal(disk.checkAndRestart(recoveredState([1, 1], hardState(2, 3))), '');
+  const image = createImage();
+  image.markDurable(1, 2);
+  assert.deepEqual([image.durableHardState.term, image.durableHardState.vote, image.durable.length], [2, 3, 2]);
+  assert.equal(image.checkAndRestart(recoveredState([1, 1], hardState(2, 3))), '');
   assertGolden('vote that was never cast', createImage().checkAndRestart(recoveredState([1, 1], hardState(3, 1))));
 });
 
 test('a log truncated at a corruption may end with an entry that was later overwritten', () => {
   const repairedState = recoveredState([1, 1], hardState(2, 3));
-  const disk = createImage();
-  disk.markDurable(2, 2);
-  assert.equal(disk.afterSalvage(repairedState).checkAndRestart(repairedState), '');
-  assert.notEqual(disk.checkAndRestart(repairedState), '');
+  const image = createImage();
+  image.markDurable(2, 2);
+  assert.equal(image.afterSalvage(repairedState).checkAndRestart(repairedState), '');
+  assert.notEqual(image.checkAndRestart(repairedState), '');
   const impossibleState = recoveredState([1, 3], hardState(2, 3));
-  assert.notEqual(disk.afterSalvage(impossibleState).checkAndRestart(impossibleState), '');
+  assert.notEqual(image.afterSalvage(impossibleState).checkAndRestart(impossibleState), '');
 });
 
 test('only the entries after the compacted prefix are compared', () => {
-  const disk = createImage();
-  disk.markDurable(2, 2);
+  const image = createImage();
+  image.markDurable(2, 2);
   const recovered = { ...recoveredState([], hardState(2, 3)), lastIndex: 3, compactedIndex: 2, compactedTerm: 2 };
-  assert.equal(disk.checkAndRestart({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
+  assert.equal(image.checkAndRestart({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
 });
 
 test('a corrupt log may recover to a snapshot only if its installation had started', () => {
   const repairedState = { ...recoveredState([], hardState(2, 3)), lastIndex: 5, compactedIndex: 5, compactedTerm: 2 };
   const snapshot = [header(1, 1), header(2, 2), header(3, 2), header(4, 2), header(5, 2)];
-  const disk = createImage();
-  disk.markDurable(2, 2);
+  const image = createImage();
+  image.markDurable(2, 2);
   assert.notEqual(
-    disk.afterSalvage(repairedState).checkAndRestart(repairedState),
+    image.afterSalvage(repairedState).checkAndRestart(repairedState),
     '',
     'no snapshot installation has started yet',
   );
-  disk.beginInstall(snapshot);
-  assert.equal(disk.afterSalvage(repairedState).checkAndRestart(repairedState), '');
+  image.beginInstall(snapshot);
+  assert.equal(image.afterSalvage(repairedState).checkAndRestart(repairedState), '');
 });

@@ -57,17 +57,17 @@ const EMPTY_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
  * Parses the headers of the records (encoded log entries) in `records[start..end)`. The offsets are those of
  * docs/log-format.md, "Records". Payloads are padded to a multiple of 8 bytes.
  */
-export function readEntryHeaders(slab: Uint8Array, start: number, end: number): EntryHeader[] {
-  const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
+export function readEntryHeaders(records: Uint8Array, start: number, end: number): EntryHeader[] {
+  const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
   const u64 = (offset: number): number =>
     view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
   const headers: EntryHeader[] = [];
   for (let offset = start; offset < end; ) {
     const kind = view.getUint8(offset + 9);
-    const payload = offset + RECORD_HEADER_BYTES;
-    const end = payload + view.getUint32(offset + 4, true);
+    const payloadOffset = offset + RECORD_HEADER_BYTES;
+    const end = payloadOffset + view.getUint32(offset + 4, true);
     headers.push({
-      ...(kind === RECORD_KINDS.split ? { split: readSplitInfo(slab.subarray(payload, end)) } : {}),
+      ...(kind === RECORD_KINDS.split ? { split: readSplitInfo(records.subarray(payloadOffset, end)) } : {}),
       crc: view.getUint32(offset, true),
       kind,
       index: u64(offset + 16),
@@ -75,7 +75,7 @@ export function readEntryHeaders(slab: Uint8Array, start: number, end: number): 
       firstRevision: u64(offset + 40),
       count: view.getUint32(offset + 48, true),
     });
-    offset = payload + Math.ceil((end - payload) / 8) * 8;
+    offset = payloadOffset + Math.ceil((end - payloadOffset) / 8) * 8;
   }
   return headers;
 }
@@ -93,21 +93,21 @@ const SEQUENCE_OFFSET = 32;
  * Returns the ids of the batches in these records that belong to a session. A record's payload is a series of batches,
  * each with an 8-byte prefix that starts with its length.
  */
-export function readBatchIds(slab: Uint8Array, start: number, end: number): string[] {
-  const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
+export function readBatchIds(records: Uint8Array, start: number, end: number): string[] {
+  const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
   const u64 = (offset: number): number =>
     view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
   const batches: string[] = [];
   for (let offset = start; offset < end; ) {
-    const next = offset + RECORD_HEADER_BYTES + Math.ceil(view.getUint32(offset + 4, true) / 8) * 8;
+    const recordEnd = offset + RECORD_HEADER_BYTES + Math.ceil(view.getUint32(offset + 4, true) / 8) * 8;
     const isCommands = view.getUint8(offset + 9) === COMMANDS_RECORD_KIND;
-    for (let batch = offset + RECORD_HEADER_BYTES; isCommands && batch < next; ) {
-      const body = batch + 8;
-      const session = u64(body + SESSION_OFFSET);
-      if (session !== 0) batches.push(batchId(session, u64(body + SEQUENCE_OFFSET)));
-      batch = body + Math.ceil(view.getUint32(batch, true) / 8) * 8;
+    for (let batchOffset = offset + RECORD_HEADER_BYTES; isCommands && batchOffset < recordEnd; ) {
+      const bodyOffset = batchOffset + 8;
+      const session = u64(bodyOffset + SESSION_OFFSET);
+      if (session !== 0) batches.push(batchId(session, u64(bodyOffset + SEQUENCE_OFFSET)));
+      batchOffset = bodyOffset + Math.ceil(view.getUint32(batchOffset, true) / 8) * 8;
     }
-    offset = next;
+    offset = recordEnd;
   }
   return batches;
 }

@@ -41,12 +41,12 @@ export abstract class SimulatedDisk {
   /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
   #currentDisk = 0;
   #diskCount = 1;
-  #uid = '';
+  #directoryId = '';
   /** The ids of the node's incarnations, oldest first. */
   readonly #incarnations: string[] = [];
   /** The incarnations that a rollback erased from the data directory. Peers may still remember them. */
   #lostIncarnations: readonly string[] = [];
-  #copy: DirectoryCopy | null = null;
+  #savedCopy: DirectoryCopy | null = null;
 
   /** @param name - A name that is unique within the test process. */
   constructor(name: string) {
@@ -75,12 +75,12 @@ export abstract class SimulatedDisk {
       this.bitRot = '';
       this.repairing = true;
     }
-    this.#uid = identity.uid;
+    this.#directoryId = identity.uid;
     this.#incarnations.push(incarnations.current);
-    const savedNotes = new TextDecoder().decode(incarnations.membershipRecord());
+    const membershipRecordText = new TextDecoder().decode(incarnations.membershipRecord());
     const rollbackRecorded =
       this.#lostIncarnations.length === 0 ||
-      this.#lostIncarnations.some((incarnation) => savedNotes.includes(incarnation));
+      this.#lostIncarnations.some((incarnation) => membershipRecordText.includes(incarnation));
     this.hasUndetectedRollback = !rollbackRecorded && !isCorrupt;
     this.tracker.onOpened(groups, foundBitRot);
   }
@@ -104,37 +104,39 @@ export abstract class SimulatedDisk {
   }
 
   get hasCopy(): boolean {
-    return this.#copy !== null;
+    return this.#savedCopy !== null;
   }
 
   /** Saves a copy of the data directory. The node must be down. */
   copyDirectory(): void {
     const disk = this.#diskCount++;
     copyMemoryDisk(this.memoryName, this.#memoryNameOf(disk));
-    this.#copy = { disk, replicas: this.tracker.copy(), incarnationCount: this.#incarnations.length };
+    this.#savedCopy = { disk, replicas: this.tracker.copy(), incarnationCount: this.#incarnations.length };
   }
 
   /** Returns whether each of `peers` has durably recorded an incarnation of node `id` that the saved copy lacks. */
-  protected wouldPeersDetectRollback(id: number, others: readonly SimulatedDisk[]): boolean {
-    const sinceCopy = this.#incarnations.slice(this.#copy?.incarnationCount);
-    return this.hasCopy && others.every((other) => sinceCopy.includes(other.#lastKnownIncarnation(id, this.#uid)));
+  protected wouldPeersDetectRollback(id: number, peers: readonly SimulatedDisk[]): boolean {
+    const sinceCopy = this.#incarnations.slice(this.#savedCopy?.incarnationCount);
+    return (
+      this.hasCopy && peers.every((other) => sinceCopy.includes(other.#lastKnownIncarnation(id, this.#directoryId)))
+    );
   }
 
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
-  #lastKnownIncarnation(id: number, uid: string): string {
+  #lastKnownIncarnation(id: number, directoryId: string): string {
     const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memoryName);
     const incarnations = new Incarnations(
       { current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined },
       '',
     );
-    return incarnations.incarnationsOf(id, uid).at(-1) ?? '';
+    return incarnations.incarnationsOf(id, directoryId).at(-1) ?? '';
   }
 
   /** Replaces the data directory with its saved copy. A full disk stays full. */
   rollBack(): void {
-    if (this.#copy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
-    const { disk, replicas, incarnationCount } = this.#copy;
-    this.#copy = null;
+    if (this.#savedCopy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
+    const { disk, replicas, incarnationCount } = this.#savedCopy;
+    this.#savedCopy = null;
     this.#lostIncarnations = this.#incarnations.slice(incarnationCount);
     this.#currentDisk = disk;
     this.repairing = true; // Set first, because the copy may bring back replicas that were removed after it was made.
@@ -153,7 +155,7 @@ export abstract class SimulatedDisk {
   /** Replaces the disk with an empty one. */
   wipe(): void {
     this.#currentDisk = this.#diskCount++;
-    this.#copy = null;
+    this.#savedCopy = null;
     this.wiped = true;
     this.tracker.replace([]);
   }

@@ -41,7 +41,7 @@ export function execute(
 
 function transact(store: Store, input: Input & { op: 'transact' }, revision: number): { output: Output; store: Store } {
   const failed = input.when.flatMap((condition, index) =>
-    holds(store, condition) ? [] : [{ index, current: entryOf(store, condition.key) }],
+    conditionHolds(store, condition) ? [] : [{ index, current: entryOf(store, condition.key) }],
   );
   if (failed.length > 0) return { store, output: { failed } };
   const after = new Map(store);
@@ -69,7 +69,7 @@ function applyChange(
   return true;
 }
 
-function holds(store: Store, condition: Condition): boolean {
+function conditionHolds(store: Store, condition: Condition): boolean {
   const entry = store.get(condition.key);
   if ('exists' in condition) return condition.exists === store.has(condition.key);
   if ('value' in condition) return entry !== undefined && entry.value === condition.value;
@@ -89,7 +89,7 @@ function keysInRange(store: Store, range: Input & { op: 'scan' | 'deleteRange' }
 
 /** Returns whether the history is linearizable. Does not support stale reads or partial scan pages. */
 export function isLinearizable(history: readonly Operation[]): boolean {
-  return hasOrder(history, new Map(), 0, new Set(revisionsIn(history)));
+  return hasLegalOrder(history, new Map(), 0, new Set(revisionsIn(history)));
 }
 
 /**
@@ -97,7 +97,7 @@ export function isLinearizable(history: readonly Operation[]): boolean {
  *
  * @param knownRevisions - All revisions that appear in the history's inputs and outputs.
  */
-function hasOrder(
+function hasLegalOrder(
   remaining: readonly Operation[],
   store: Store,
   lastRevision: number,
@@ -113,7 +113,7 @@ function hasOrder(
     for (const revision of candidateRevisions(op, lastRevision, knownRevisions)) {
       const { output, store: after } = execute(store, op.input, revision);
       if (typeof op.outcome !== 'string' && !outputMatches(op.outcome, output)) continue;
-      if (hasOrder(others, after, Math.max(lastRevision, revision), knownRevisions)) return true;
+      if (hasLegalOrder(others, after, Math.max(lastRevision, revision), knownRevisions)) return true;
     }
   }
   return false;

@@ -29,7 +29,7 @@ interface LostShard {
 
 export class FaultBudget {
   readonly #cluster: Cluster;
-  readonly #isChanging: () => boolean;
+  readonly #isMembershipChanging: () => boolean;
   readonly #groups: () => readonly GroupChecker[];
   readonly #lostNodes = new Set<SimulatedNode>();
   readonly #lostShards = new Map<number, LostShard>();
@@ -40,18 +40,18 @@ export class FaultBudget {
    */
   constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupChecker[]) {
     this.#cluster = cluster;
-    this.#isChanging = isChanging;
+    this.#isMembershipChanging = isChanging;
     this.#groups = groups;
   }
 
   /** The meta group's configuration, or null if it may be changing or its members disagree about it. */
   get stableConf(): Configuration | null {
-    if (this.#isChanging()) return null;
-    const withConf = this.#cluster.nodes.filter(({ conf }) => conf !== null);
-    const leader = withConf.find(({ id }) => id === this.#cluster.leader());
-    const conf = (leader ?? withConf[0])?.conf ?? null;
+    if (this.#isMembershipChanging()) return null;
+    const nodesWithConf = this.#cluster.nodes.filter(({ conf }) => conf !== null);
+    const leader = nodesWithConf.find(({ id }) => id === this.#cluster.leader());
+    const conf = (leader ?? nodesWithConf[0])?.conf ?? null;
     if (conf === null || conf.isJoint) return null;
-    return withConf.every((node) => !conf.includes(node.id) || isSameConf(node.conf, conf)) ? conf : null;
+    return nodesWithConf.every((node) => !conf.includes(node.id) || isSameConf(node.conf, conf)) ? conf : null;
   }
 
   /** Returns the nodes that are members of `conf`. */
@@ -62,26 +62,27 @@ export class FaultBudget {
   /** Returns whether every group would survive the loss of this node's disk. */
   canLoseDisk(node: SimulatedNode): boolean {
     return (
-      this.#canMetaGroupLose(node) && this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true)
+      this.#canMetaGroupLoseDisk(node) &&
+      this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true)
     );
   }
 
   /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
   canWipeDisk(node: SimulatedNode): boolean {
-    if (!this.#canMetaGroupLose(node)) return false;
+    if (!this.#canMetaGroupLoseDisk(node)) return false;
     const survivals = this.#liveShards.map((shard) => this.#survivesWithout(shard, node.id));
     return !survivals.includes(null) && (survivals.length === 0 || survivals.includes(true));
   }
 
-  #canMetaGroupLose(node: SimulatedNode): boolean {
+  #canMetaGroupLoseDisk(node: SimulatedNode): boolean {
     const conf = this.stableConf;
     if (conf === null || !conf.includes(node.id) || this.isLost(node)) return false;
     const members = this.membersOf(conf);
     const intactNodes = members.filter((member) => !this.isLost(member));
-    const lost = conf.allVoters.length + conf.learners.length - intactNodes.length;
+    const lostCount = conf.allVoters.length + conf.learners.length - intactNodes.length;
     // A new node has its identity confirmed by its peers, and may need any one of them for that. No disk may therefore
     // be lost until every node has become a member.
-    return lost < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
+    return lostCount < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
   /** The groups that store client keys and are not lost. */
@@ -107,7 +108,7 @@ export class FaultBudget {
     const conf = rafts.find(({ role }) => role === 'leader')?.conf;
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
     const hasAppliedEntries = (id: number): boolean =>
-      running.some((replica) => replica.id === id && (replica.driver?.applier.applied ?? 0) > 0);
+      running.some((replica) => replica.id === id && (replica.runningReplica?.applier.applied ?? 0) > 0);
     const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.isDiskGone(nodeOf(id)));
     return allAccountedFor && rafts.every((raft) => isSameConf(raft.conf, conf)) ? conf : null;
   }

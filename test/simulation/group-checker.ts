@@ -100,7 +100,7 @@ export class GroupChecker implements GroupContext {
     this.committed = committed;
     this.#ranges = [{ from: 0, range }];
     this.#fail = fail;
-    const invariants = GROUP_INVARIANTS.map((make) => make(this));
+    const invariants = GROUP_INVARIANTS.map((createInvariant) => createInvariant(this));
     this.#invariants = invariants;
     this.#submitHooks = withHook(invariants, 'onSubmit');
     this.#sendHooks = withHook(invariants, 'onSend');

@@ -36,11 +36,11 @@ export interface OperationBuilder {
 }
 
 /** Returns a builder for an operation by `client`. Omit `returnTime` for a write that never returned. */
-export function by(client: number, call: number, end = Number.POSITIVE_INFINITY): OperationBuilder {
+export function by(client: number, callTime: number, returnTime = Number.POSITIVE_INFINITY): OperationBuilder {
   const build = (input: Input, output: Output | undefined): Operation => ({
     client,
-    call,
-    return: output === undefined ? Number.POSITIVE_INFINITY : end,
+    call: callTime,
+    return: output === undefined ? Number.POSITIVE_INFINITY : returnTime,
     input,
     outcome: output ?? 'unknown',
   });
@@ -65,8 +65,8 @@ export function by(client: number, call: number, end = Number.POSITIVE_INFINITY)
 }
 
 /** Returns a copy of `op` that failed at `returnTime` and is known to have had no effect. */
-export function notApplied(op: Operation, end: number): Operation {
-  return { ...op, outcome: 'not-applied', return: end };
+export function notApplied(op: Operation, returnTime: number): Operation {
+  return { ...op, outcome: 'not-applied', return: returnTime };
 }
 
 export function parseEntry(result: EntryText): ObservedEntry | null {

@@ -91,14 +91,14 @@ export class HttpClient {
   }
 
   /** Sends the request once. Resolves to null after a timeout or a broken connection. */
-  #attempt(request: HttpRequest, ms: number): Promise<HttpResponse | null> {
+  #attempt(request: HttpRequest, timeoutMs: number): Promise<HttpResponse | null> {
     const { id, clock, network } = this.#options;
     return new Promise((resolve) => {
       const abort = network.request({ id, clock }, this.#address, request, (response) => {
         timer.cancel();
         resolve(response);
       });
-      const timer = clock.after(ms, () => {
+      const timer = clock.after(timeoutMs, () => {
         abort();
         resolve(null);
       });

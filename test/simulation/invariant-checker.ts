@@ -32,15 +32,15 @@ export class InvariantChecker implements ReplicaObserver {
   onChecked: ((node: SimulatedNode) => void) | null = null;
   readonly #metaGroup: GroupChecker;
   readonly #groups = new Map<number, GroupChecker>();
-  readonly #invariants: readonly Invariant[];
+  readonly #clusterInvariants: readonly Invariant[];
   readonly #afterEventHooks: ReturnType<typeof withHook<'afterEvent'>>;
   /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
   readonly #activeNodes: SimulatedNode[] = [];
   #checkCount = 0;
 
   constructor() {
-    this.#invariants = CLUSTER_INVARIANTS.map((make) => make(this));
-    this.#afterEventHooks = withHook(this.#invariants, 'afterEvent');
+    this.#clusterInvariants = CLUSTER_INVARIANTS.map((createInvariant) => createInvariant(this));
+    this.#afterEventHooks = withHook(this.#clusterInvariants, 'afterEvent');
     this.#metaGroup = this.#addGroup(META_GROUP, { origin: null, range: ALL_KEYS, committed: [] });
   }
 
@@ -86,7 +86,7 @@ export class InvariantChecker implements ReplicaObserver {
   }
 
   onSplit(replica: TrackedReplica, child: SplitChild): void {
-    for (const invariant of this.#invariants) invariant.onSplit?.(replica, child);
+    for (const invariant of this.#clusterInvariants) invariant.onSplit?.(replica, child);
     this.#groups.get(child.parent)?.deepCheck(replica.node.tracker.find(child.parent) ?? replica);
     this.#groups.get(child.group)?.deepCheck(replica);
   }
@@ -123,21 +123,21 @@ export class InvariantChecker implements ReplicaObserver {
 
   onSubmit(replica: TrackedReplica, submission: WalSubmission): void {
     this.#groups.get(replica.group)?.onSubmit(replica, submission);
-    for (const invariant of this.#invariants) invariant.onSubmit?.(replica, submission);
+    for (const invariant of this.#clusterInvariants) invariant.onSubmit?.(replica, submission);
   }
 
   // ---- Client and peer traffic
 
   onRequest(connection: object, frame: Uint8Array): void {
-    for (const invariant of this.#invariants) invariant.onRequest?.(connection, frame);
+    for (const invariant of this.#clusterInvariants) invariant.onRequest?.(connection, frame);
   }
 
   onResponse(connection: object, frame: Uint8Array): void {
-    for (const invariant of this.#invariants) invariant.onResponse?.(connection, frame);
+    for (const invariant of this.#clusterInvariants) invariant.onResponse?.(connection, frame);
   }
 
   onBatchApplied(batch: string): void {
-    for (const invariant of this.#invariants) invariant.onBatchApplied?.(batch);
+    for (const invariant of this.#clusterInvariants) invariant.onBatchApplied?.(batch);
   }
 
   /** Called when a node sends a frame to a peer. */
@@ -193,7 +193,7 @@ export class InvariantChecker implements ReplicaObserver {
     for (const replica of node.tracker.all) {
       if (replica.isRemoved) continue;
       this.#groups.get(replica.group)?.deepCheck(replica);
-      for (const invariant of this.#invariants) invariant.deepCheck?.(replica);
+      for (const invariant of this.#clusterInvariants) invariant.deepCheck?.(replica);
     }
   }
 }

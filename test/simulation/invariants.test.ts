@@ -14,7 +14,7 @@ import { InvariantChecker } from './invariant-checker.js';
 import type { SimulatedNode } from './node.js';
 import type { TrackedReplica } from './tracked-replica.js';
 
-interface Raft {
+interface RaftState {
   role: string;
   term: number;
   commit: number;
@@ -41,7 +41,7 @@ class FakeReplica {
   lostImage: DiskImage | null = null;
   /** The reads that its Raft core reports as ready. */
   reads: { readonly context: number; readonly index: number }[] = [];
-  readonly raft: Raft & RaftMethods = {
+  readonly raft: RaftState & RaftMethods = {
     role: 'follower',
     term: 1,
     commit: 0,
@@ -54,7 +54,7 @@ class FakeReplica {
     ready: () => ({ reads: this.reads }),
   };
   readonly applier = { applied: 0, target: 0 };
-  readonly driver = { raft: this.raft, applier: this.applier };
+  readonly runningReplica = { raft: this.raft, applier: this.applier };
   readonly multiRaft = { membership: { clusterId: '' }, isRepairingLog: false };
   readonly node = {
     repairing: false,
@@ -117,7 +117,7 @@ class Fixture {
   }
 
   /** Changes a replica's Raft state and optionally its applied index, and then runs the checks. */
-  set(id: number, raft: Partial<Raft>, applied?: number): void {
+  updateAndCheck(id: number, raft: Partial<RaftState>, applied?: number): void {
     const fake = this.fake(id);
     Object.assign(fake.raft, raft);
     if (applied !== undefined) Object.assign(fake.applier, { applied, target: applied });
@@ -126,15 +126,15 @@ class Fixture {
   }
 
   /** Sends batch 1 of session 7 on a connection, with the given request id. */
-  sendWrite(connection: object, request: number): void {
+  sendWrite(connection: object, requestId: number): void {
     const frame = allocateWriteFrame(0, 0);
     stampSession(frame, { id: 7, secret: new Uint8Array(8) }, 1, 0);
-    stampRequest(frame, FRAME.write, request, 1_000);
+    stampRequest(frame, FRAME.write, requestId, 1_000);
     this.checker.onRequest(connection, frame);
   }
 
-  rejectWrite(connection: object, request: number, code: ErrorCode): void {
-    this.checker.onResponse(connection, encodeError(new EraftError(code, 'no'), 1, request));
+  rejectWrite(connection: object, requestId: number, code: ErrorCode): void {
+    this.checker.onResponse(connection, encodeError(new EraftError(code, 'no'), 1, requestId));
     this.checker.check();
   }
 
@@ -156,7 +156,7 @@ function parseHeader(text: string): EntryHeader {
   return { index, term, kind: 2, firstRevision: 0, count: 1, crc };
 }
 
-const reply = {
+const APPEND_REPLY = {
   session: 1,
   round: 0,
   hintIndex: 0,
@@ -168,13 +168,13 @@ const reply = {
 
 const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   ElectionSafety: (fixture) => {
-    fixture.set(1, { role: 'leader', term: 2 });
-    fixture.set(2, { role: 'leader', term: 3 });
-    fixture.set(3, { role: 'leader', term: 2 });
+    fixture.updateAndCheck(1, { role: 'leader', term: 2 });
+    fixture.updateAndCheck(2, { role: 'leader', term: 3 });
+    fixture.updateAndCheck(3, { role: 'leader', term: 2 });
   },
   LogRepairComplete: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.set(1, { commit: 2 });
+    fixture.updateAndCheck(1, { commit: 2 });
     const fake = fixture.fake(2);
     for (const restored of [['2/1'], []]) {
       fake.lostImage = fake.image;
@@ -182,31 +182,31 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
       fake.multiRaft.isRepairingLog = true;
       fake.node.repairing = true;
       fixture.checker.onRecovered(fake.replica, recoveredUpTo(1));
-      fixture.set(2, {});
+      fixture.updateAndCheck(2, {});
       fixture.write([2], restored);
       fake.multiRaft.isRepairingLog = false;
-      fixture.set(2, {});
+      fixture.updateAndCheck(2, {});
     }
   },
   CommittedOnQuorum: (fixture) => {
     fixture.write([1, 2], ['1/1']);
-    fixture.set(1, { commit: 1 });
+    fixture.updateAndCheck(1, { commit: 1 });
     fixture.write([1], ['2/1']);
     fixture.write([2], ['2/1'], false);
-    fixture.set(1, { commit: 2 });
+    fixture.updateAndCheck(1, { commit: 2 });
   },
   CommittedImmutable: (fixture) => {
     fixture.write([1, 2], ['1/1']);
-    fixture.set(1, { commit: 1 });
+    fixture.updateAndCheck(1, { commit: 1 });
     fixture.write([3], ['1/2']);
-    fixture.set(3, { commit: 1 });
+    fixture.updateAndCheck(3, { commit: 1 });
   },
   LeaderCompleteness: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.set(1, { commit: 2 });
+    fixture.updateAndCheck(1, { commit: 2 });
     fixture.write([3], ['1/1']);
-    fixture.set(2, { role: 'leader', term: 2 });
-    fixture.set(3, { role: 'leader', term: 3 });
+    fixture.updateAndCheck(2, { role: 'leader', term: 2 });
+    fixture.updateAndCheck(3, { role: 'leader', term: 3 });
   },
   'LogMatching: replica 2 writes a different': (fixture) => {
     fixture.write([1], ['1/1', '2/1']);
@@ -219,48 +219,48 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   },
   'NoTruncationOfCommitted: replica 3 overwrites': (fixture) => {
     fixture.write([1, 2, 3], ['1/1']);
-    fixture.set(1, { commit: 1 });
+    fixture.updateAndCheck(1, { commit: 1 });
     fixture.write([3], ['1/2']);
     fixture.checker.check();
   },
   'NoTruncationOfCommitted: replica 1 truncates': (fixture) => {
     fixture.write([1, 2, 3], ['1/1', '2/1']);
-    fixture.set(1, { commit: 2 });
+    fixture.updateAndCheck(1, { commit: 2 });
     fixture.write([1], ['1/1']);
     fixture.checker.check();
   },
   CommitsOwnTerm: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/2']);
-    fixture.set(1, { role: 'leader', term: 2 });
-    fixture.set(1, { commit: 2 });
-    fixture.set(1, { role: 'leader', term: 3 });
+    fixture.updateAndCheck(1, { role: 'leader', term: 2 });
+    fixture.updateAndCheck(1, { commit: 2 });
+    fixture.updateAndCheck(1, { role: 'leader', term: 3 });
     fixture.write([1, 2], ['3/2']);
-    fixture.set(1, { commit: 3 });
+    fixture.updateAndCheck(1, { commit: 3 });
   },
   'StateMachineSafety: replica 1 applies entry 3, which is not committed': (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.set(1, { commit: 1 }, 1);
-    fixture.set(1, { commit: 2, lastIndex: 2 }, 2);
+    fixture.updateAndCheck(1, { commit: 1 }, 1);
+    fixture.updateAndCheck(1, { commit: 2, lastIndex: 2 }, 2);
     fixture.write([3], ['1/1']);
     fixture.fake(3).raft.commit = 1;
-    fixture.set(3, {}, 1);
+    fixture.updateAndCheck(3, {}, 1);
     fixture.write([1, 2], ['3/1'], false);
     fixture.fake(1).applier.target = 3;
-    fixture.set(1, {});
+    fixture.updateAndCheck(1, {});
   },
   'Monotone: the commit index': (fixture) => {
     fixture.write([1, 2], ['1/1']);
-    fixture.set(1, { commit: 1 });
-    fixture.set(1, { commit: 0 });
+    fixture.updateAndCheck(1, { commit: 1 });
+    fixture.updateAndCheck(1, { commit: 0 });
   },
   'Monotone: the term': (fixture) => {
-    fixture.set(1, { term: 3 });
-    fixture.set(1, { term: 2 });
+    fixture.updateAndCheck(1, { term: 3 });
+    fixture.updateAndCheck(1, { term: 2 });
   },
   IndexOrder: (fixture) => {
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.set(1, { commit: 2, firstIndex: 2 }, 1);
-    fixture.set(1, { firstIndex: 3 }, 1);
+    fixture.updateAndCheck(1, { commit: 2, firstIndex: 2 }, 1);
+    fixture.updateAndCheck(1, { firstIndex: 3 }, 1);
   },
   'OneVote: replica 1 sends vote': (fixture) => {
     fixture.write([1], [], false, { term: 2, vote: 1, commit: 0 });
@@ -275,15 +275,15 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   },
   'AckIsDurable: appendReply from 2': (fixture) => {
     fixture.write([2], ['1/1'], true, { term: 1, vote: 1, commit: 0 });
-    fixture.send({ ...reply, from: 2, to: 1, term: 1, index: 1 });
+    fixture.send({ ...APPEND_REPLY, from: 2, to: 1, term: 1, index: 1 });
     fixture.write([2], ['2/1'], false);
-    fixture.send({ ...reply, from: 2, to: 1, term: 1, index: 2 });
+    fixture.send({ ...APPEND_REPLY, from: 2, to: 1, term: 1, index: 2 });
   },
   'AckIsDurable: appendReply from 3 to 1 in term 2 acknowledges entry 1 of term 1': (fixture) => {
     fixture.write([1], ['1/2'], true, { term: 2, vote: 1, commit: 0 });
     fixture.write([3], ['1/1'], true, { term: 2, vote: 1, commit: 0 });
-    fixture.set(1, { role: 'leader', term: 2 });
-    fixture.send({ ...reply, from: 3, to: 1, term: 2, index: 1 });
+    fixture.updateAndCheck(1, { role: 'leader', term: 2 });
+    fixture.send({ ...APPEND_REPLY, from: 3, to: 1, term: 2, index: 1 });
   },
   'WipedNodeIsSilent: replica 1 sends vote': (fixture) => {
     fixture.write([1], [], true, { term: 2, vote: 1, commit: 0 });
@@ -300,10 +300,10 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
   'ReadIndexCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (fixture) => {
     const { raft } = fixture.fake(1);
     fixture.write([1, 2], ['1/1', '2/1']);
-    fixture.set(1, { commit: 1 });
+    fixture.updateAndCheck(1, { commit: 1 });
     raft.readIndex(1);
     fixture.fake(1).reads = [{ context: 1, index: 1 }];
-    fixture.set(2, { commit: 2 });
+    fixture.updateAndCheck(2, { commit: 2 });
     raft.ready();
     fixture.checker.check();
     raft.readIndex(2);
@@ -334,7 +334,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
       [2, 'b'],
     ] as const) {
       fixture.fake(id).multiRaft.membership.clusterId = clusterId;
-      fixture.set(id, {});
+      fixture.updateAndCheck(id, {});
     }
   },
   'ResponseMatchesRequest: a client receives a response to request 2': (fixture) => {

@@ -41,10 +41,10 @@ function pick<T>(random: Random, list: readonly T[]): T {
   return item;
 }
 
-function randomInput(random: Random, profile: HistoryProfile, number: number): Input {
+function randomInput(random: Random, profile: HistoryProfile, uniqueNumber: number): Input {
   const op = pick(random, profile.kinds);
   const key = pick(random, profile.keys);
-  const text = profile.uniqueValues ? `${number}` : pick(random, ['1', '2']);
+  const text = profile.uniqueValues ? `${uniqueNumber}` : pick(random, ['1', '2']);
   const value = profile.kinds.includes('append') ? `${text};` : text;
   const range = { first: '', end: '', ...(random() < 0.5 ? { limit: 1 } : {}), reverse: random() < 0.5 };
   if (op === 'get') return { op, keys: random() < 0.5 ? [key] : [...profile.keys] };
@@ -84,12 +84,13 @@ function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
     return { input, client: i, call, end, outcome, isApplied, effectTime };
   });
   let store: Store = new Map();
-  const counts = new Map<string, number>();
+  const lastRevisions = new Map<string, number>();
   const outputs = new Map<object, Output>();
   for (const plan of planned.filter((plan) => plan.isApplied).sort((a, b) => a.effectTime - b.effectTime)) {
-    const counters = profile.isSharded === true ? keysOf(plan.input) : [''];
-    const revision = Math.max(0, ...counters.map((key) => counts.get(key) ?? 0)) + (random() < 0.2 ? 2 : 1);
-    for (const key of counters) counts.set(key, revision);
+    const revisionScopes = profile.isSharded === true ? keysOf(plan.input) : [''];
+    const revision =
+      Math.max(0, ...revisionScopes.map((key) => lastRevisions.get(key) ?? 0)) + (random() < 0.2 ? 2 : 1);
+    for (const key of revisionScopes) lastRevisions.set(key, revision);
     const { output, store: after } = execute(store, plan.input, revision);
     store = after;
     outputs.set(plan, output);

@@ -14,7 +14,7 @@ const assertGolden = goldenFile(import.meta.url);
 const PUT_A = by(1, 0, 1).put('k', 'a', ok(1));
 const PUT_B = by(1, 2, 3).put('k', 'b', ok(2));
 
-const REVISIONS: readonly IllegalHistory[] = [
+const REVISION_CASES: readonly IllegalHistory[] = [
   {
     name: 'a later write has a smaller revision',
     history: [by(1, 0, 1).put('k', 'a', ok(5)), by(1, 2, 3).put('l', 'b', ok(4))],
@@ -59,7 +59,7 @@ const REVISIONS: readonly IllegalHistory[] = [
   },
 ];
 
-const STALE: readonly IllegalHistory[] = [
+const STALE_READ_CASES: readonly IllegalHistory[] = [
   {
     name: 'a read is older than its minRevision',
     history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'a@1', { stale: true, minRevision: 2 })],
@@ -115,5 +115,5 @@ const STALE: readonly IllegalHistory[] = [
   },
 ];
 
-testRejected('by revision', REVISIONS, { alsoWithoutRevisions: false, assertGolden });
-testRejected('stale', STALE, { alsoWithoutRevisions: false, assertGolden });
+testRejected('by revision', REVISION_CASES, { alsoWithoutRevisions: false, assertGolden });
+testRejected('stale', STALE_READ_CASES, { alsoWithoutRevisions: false, assertGolden });

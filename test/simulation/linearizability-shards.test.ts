@@ -12,11 +12,15 @@ import { checkShardedHistory } from './linearizability/shards.js';
 import { PUT_XY_1, PUT_XY_2 } from './shared-operations.js';
 
 const putBoth = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
-const TORN = { x: '2@2', y: '1@1' };
+const TORN_READ = { x: '2@2', y: '1@1' };
 
 const ILLEGAL_ACROSS_KEYS: Readonly<Record<string, History>> = {
-  'a getMany observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).getMany(TORN)],
-  'a snapshot scan observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).scan({ snapshot: true }, TORN)],
+  'a getMany observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).getMany(TORN_READ)],
+  'a snapshot scan observes half of a transaction': [
+    PUT_XY_1,
+    PUT_XY_2,
+    by(2, 3, 4).scan({ snapshot: true }, TORN_READ),
+  ],
   'two gets observe half of a transaction': [
     PUT_XY_1,
     PUT_XY_2,
@@ -26,7 +30,7 @@ const ILLEGAL_ACROSS_KEYS: Readonly<Record<string, History>> = {
   'a getMany observes half of a transaction with unknown outcome': [
     PUT_XY_1,
     by(1, 2).transact([], putBoth('2')),
-    by(2, 3, 4).getMany(TORN),
+    by(2, 3, 4).getMany(TORN_READ),
   ],
   'one transaction has two revisions': [
     by(1, 0).transact([], putBoth('1')),

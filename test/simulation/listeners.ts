@@ -30,9 +30,9 @@ export class SimulatedListeners {
   readonly #deps: ListenersDeps;
   #deferred: (() => void)[] = [];
 
-  constructor(options: ListenersDeps) {
-    this.#deps = options;
-    const { service, clock, random, limits, onPromiseSettled } = options;
+  constructor(deps: ListenersDeps) {
+    this.#deps = deps;
+    const { service, clock, random, limits, onPromiseSettled } = deps;
     const defer = (run: () => void): void => {
       if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#flush());
     };
@@ -41,12 +41,12 @@ export class SimulatedListeners {
     const { responseMemory } = this.hub;
     responseMemory.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, true);
-    const notifying = notifyingClock(clock, onPromiseSettled);
-    const observed = observedService(options);
+    const clientClock = notifyingClock(clock, onPromiseSettled);
+    const checkedService = observedService(deps);
     const kv = new KeyValueClient({
-      transport: new LocalTransport(observed, () => responseMemory.sendCapacityFor(0)),
-      clock: notifying,
-      keepAliveClock: notifying,
+      transport: new LocalTransport(checkedService, () => responseMemory.sendCapacityFor(0)),
+      clock: clientClock,
+      keepAliveClock: clientClock,
       random,
     });
     this.http.attach({
@@ -55,7 +55,7 @@ export class SimulatedListeners {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotentWriter: new IdempotentWriter(observed, random, clock),
+      idempotentWriter: new IdempotentWriter(checkedService, random, clock),
       status: () => service.clusterStatus(),
       trend: () => [],
       metrics: async () => ({ type: 'text/plain', text: '' }),
@@ -108,18 +108,18 @@ function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
  */
 function observedService({ service, checker, onPromiseSettled }: ListenersDeps): FrameService {
   return {
-    handle: (frame, from) => {
-      checker.onRequest(from, frame);
+    handle: (frame, connection) => {
+      checker.onRequest(connection, frame);
       service.handle(frame, {
         get alive() {
-          return from.alive;
+          return connection.alive;
         },
         get sendCapacity() {
-          return from.sendCapacity ?? 'any';
+          return connection.sendCapacity ?? 'any';
         },
         reply: (response) => {
-          checker.onResponse(from, response);
-          from.reply(response);
+          checker.onResponse(connection, response);
+          connection.reply(response);
           onPromiseSettled();
         },
       });

@@ -218,7 +218,7 @@ export class LivenessPhase {
     );
     const isCaughtUp = (id: number): boolean =>
       lost.has(nodeOf(id)) ||
-      replicas.some((replica) => replica.id === id && replica.driver?.applier.applied === lastIndex);
+      replicas.some((replica) => replica.id === id && replica.runningReplica?.applier.applied === lastIndex);
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
   }
 

@@ -52,7 +52,7 @@ export interface NodeObserver extends ReplicaObserver {
    * Called with the encoded log entries in `records[start..end)` when a node submits them to its WAL. The buffer is
    * valid only during the call.
    */
-  onRecords?(slab: Uint8Array, start: number, end: number): void;
+  onRecords?(records: Uint8Array, start: number, end: number): void;
   /** Called during a graceful stop, after the node has sent its last responses. */
   onStopping?(node: SimulatedNode): void;
   onLog?(node: SimulatedNode, text: string, fields: Readonly<Record<string, unknown>>): void;
@@ -80,7 +80,7 @@ export class SimulatedNode extends SimulatedDisk {
   startup: Promise<void> | null = null;
   /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
-  readonly log: string[] = [];
+  readonly logLines: string[] = [];
   override readonly tracker: ReplicaTracker;
   /** The limits in effect, for the QueuesBounded invariant. */
   readonly limits: NodeLimits & StorageTuning;
@@ -197,7 +197,7 @@ export class SimulatedNode extends SimulatedDisk {
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
     this.onOpened(inner);
     const storage = new ObservedStorage(inner, this.tracker, {
-      onRecords: (slab, start, end) => observer.onRecords?.(slab, start, end),
+      onRecords: (records, start, end) => observer.onRecords?.(records, start, end),
       onWorkQueued: () => this.#wakeDisk(),
     });
     this.storage = storage;
@@ -277,8 +277,8 @@ export class SimulatedNode extends SimulatedDisk {
       (level: string) =>
       (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
         const text = `${this.#environment.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, errorsAsMessages)}`;
-        this.log.push(text);
-        if (this.log.length > LOG_LINES_MAX) this.log.shift();
+        this.logLines.push(text);
+        if (this.logLines.length > LOG_LINES_MAX) this.logLines.shift();
         this.#environment.observer.onLog?.(this, text, fields);
       };
     return { debug: logAt('debug'), info: logAt('info'), warn: logAt('warn'), error: logAt('error') };

@@ -30,10 +30,10 @@ export class ObservedSnapshots implements SnapshotStore {
    * Detects finished installations. No entries are applied during an installation, so it is done when the applied index
    * reaches the snapshot's index.
    */
-  pollInstalls(machine: StateMachine): void {
+  pollInstalls(stateMachine: StateMachine): void {
     if (this.#installing.size === 0) return;
     for (const [group, index] of this.#installing) {
-      if (machine.appliedIndex(group) < index) continue;
+      if (stateMachine.appliedIndex(group) < index) continue;
       this.#installing.delete(group);
       this.#tracker.onInstallFinished(group);
     }

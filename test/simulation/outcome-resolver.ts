@@ -44,7 +44,7 @@ export interface AppliedCommand extends DecodedCommand {
 }
 
 const COMMANDS_RECORD_KIND = 2;
-const PREFIX_BYTES = 8;
+const BATCH_PREFIX_BYTES = 8;
 
 /** Collects the records that any node submits to its WAL, and replays the committed ones. */
 export class OutcomeResolver {
@@ -59,13 +59,13 @@ export class OutcomeResolver {
    * Copies the command records in `records[start..end)`. A record's header has the checksum at byte 0, the payload
    * length at 4, the kind at 9, the index at 16 and the term at 24.
    */
-  addRecords(slab: Uint8Array, start: number, end: number): void {
-    const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
+  addRecords(records: Uint8Array, start: number, end: number): void {
+    const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
     for (let offset = start; offset < end; ) {
       const next = offset + RECORD_HEADER_BYTES + padded(view.getUint32(offset + 4, true));
       const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
       if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id))
-        this.#records.set(id, slab.slice(offset, next));
+        this.#records.set(id, records.slice(offset, next));
       offset = next;
     }
   }
@@ -134,27 +134,27 @@ function* replayRecord(
   let revision = u64(view, 40);
   for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
     const length = view.getUint32(offset, true);
-    const body = record.subarray(offset + PREFIX_BYTES, offset + PREFIX_BYTES + length);
+    const body = record.subarray(offset + BATCH_PREFIX_BYTES, offset + BATCH_PREFIX_BYTES + length);
     const commands = decodeCommands(body);
     const { session, sequence } = decodeBatchSummary(body);
     const batch = `${context.group}/${batchId(session, sequence)}`;
-    const wide = commands.some(isCrossShard);
+    const isCrossShardBatch = commands.some(isCrossShard);
     const isAccepted = sessions.acceptBatch(
       body,
       revision,
-      commands.every((part) => locks.canAccessKeys(part, wide, context)),
+      commands.every((part) => locks.canAccessKeys(part, isCrossShardBatch, context)),
     );
     if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
     for (let commandIndex = 0; commandIndex < commands.length; revision++) {
       const command = commands[commandIndex] as DecodedCommand;
-      const parts = command.kind === COMMAND.transact ? command.parts : 0;
+      const partCount = command.kind === COMMAND.transact ? command.parts : 0;
       if (isAccepted && locks.apply(command, revision, context))
         yield* commands
-          .slice(commandIndex, commandIndex + 1 + parts)
+          .slice(commandIndex, commandIndex + 1 + partCount)
           .map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
-      commandIndex += 1 + parts;
+      commandIndex += 1 + partCount;
     }
-    offset += PREFIX_BYTES + padded(length);
+    offset += BATCH_PREFIX_BYTES + padded(length);
   }
 }
 

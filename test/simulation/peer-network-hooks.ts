@@ -22,24 +22,24 @@ export function installPeerNetworkHooks(
   hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
   // The bit flip in the frame being delivered, if any. The transport's checksum must catch it, unless it lies in the
   // frame's tail of log entries or snapshot data, which has its own checksums.
-  let damage: BitFlip | null = null;
+  let bitFlip: BitFlip | null = null;
   hub.corrupt = (from, to, frame) => {
-    damage = networkFaults.nextBitFlip(from, to, frame);
-    if (damage === null) return null;
-    const { byte, bit } = damage;
+    bitFlip = networkFaults.nextBitFlip(from, to, frame);
+    if (bitFlip === null) return null;
+    const { byte, bit } = bitFlip;
     return (bytes) => {
       bytes[byte] = (bytes[byte] ?? 0) ^ bit;
     };
   };
   hub.onCorruptionUndetected = (from, to) => {
-    if (damage?.isInSelfChecksummedTail === false)
+    if (bitFlip?.isInSelfChecksummedTail === false)
       checker().fail(
         'FrameCorruptionDetected',
-        `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`,
+        `node ${to} accepts a frame from node ${from} although byte ${bitFlip.byte} is corrupt`,
       );
   };
   hub.onInvalidFrame = (from, to, error) => {
-    if (damage === null)
+    if (bitFlip === null)
       checker().fail('IntactFrameAccepted', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {

@@ -30,7 +30,7 @@ export interface ReplicaObserver {
 }
 
 /** The saved state of each replica, for rolling back a data directory. */
-type TrackerSnapshot = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isGone: boolean])[];
+type SavedReplicas = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isGone: boolean])[];
 
 /** Tracks the replicas of one node by observing the calls to its storage and their results. */
 export class ReplicaTracker {
@@ -38,21 +38,21 @@ export class ReplicaTracker {
   readonly meta: TrackedReplica;
   readonly #node: SimulatedNode;
   readonly #observer: ReplicaObserver;
-  readonly #all = new Map<number, TrackedReplica>();
+  readonly #replicas = new Map<number, TrackedReplica>();
 
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
     this.#observer = observer;
     this.meta = new TrackedReplica(node, META_GROUP, 0);
-    this.#all.set(META_GROUP, this.meta);
+    this.#replicas.set(META_GROUP, this.meta);
   }
 
   get all(): Iterable<TrackedReplica> {
-    return this.#all.values();
+    return this.#replicas.values();
   }
 
   find(group: number): TrackedReplica | undefined {
-    return this.#all.get(group);
+    return this.#replicas.get(group);
   }
 
   // ---- Startup
@@ -60,7 +60,7 @@ export class ReplicaTracker {
   /** @param foundBitRot - Whether recovery has detected injected bit rot. */
   onOpened(groups: readonly GroupRecovery[], foundBitRot: boolean): void {
     for (const recovered of groups) {
-      const replica = this.#all.get(recovered.group) ?? this.#addRecoveredChild(recovered);
+      const replica = this.#replicas.get(recovered.group) ?? this.#addRecoveredChild(recovered);
       if (replica === null) continue;
       replica.isRemoved = false; // the node crashed before the removal was durable
       if (recovered.damaged !== undefined && foundBitRot) {
@@ -69,7 +69,7 @@ export class ReplicaTracker {
       }
       this.#observer.onRecovered?.(replica, recovered);
     }
-    for (const replica of this.#all.values()) {
+    for (const replica of this.#replicas.values()) {
       if (groups.some(({ group }) => group === replica.group)) continue;
       if (replica.isRemoved) this.onRemovalDurable(replica.group);
       else this.#observer.onRecovered?.(replica, null);
@@ -94,7 +94,7 @@ export class ReplicaTracker {
 
   #add(group: number, id: ReplicaId, origin: SplitOrigin | null): TrackedReplica {
     const replica = new TrackedReplica(this.#node, group, id);
-    this.#all.set(group, replica);
+    this.#replicas.set(group, replica);
     this.#observer.onReplicaCreated?.(replica, origin);
     return replica;
   }
@@ -105,23 +105,23 @@ export class ReplicaTracker {
     const { group, parent, index, conf } = child;
     const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
     if (id === 0) return; // this node joined the parent later and is not a member of the child
-    const existing = this.#all.get(group);
+    const existing = this.#replicas.get(group);
     const replica = existing?.id === id ? existing : this.#add(group, id, child);
-    replica.image.initFromSplit(this.#all.get(parent)?.image.log.slice(0, index) ?? []);
+    replica.image.initFromSplit(this.#replicas.get(parent)?.image.log.slice(0, index) ?? []);
     this.#observer.onSplit?.(replica, child);
   }
 
   /** Called when a group's configuration is saved, which may be the first write of a new replica. */
   onConfSaved(group: number, conf: Uint8Array): void {
     const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
-    const existing = this.#all.get(group);
+    const existing = this.#replicas.get(group);
     // A replica that crashed before it stored any entry may be superseded by one with a higher id.
     if (id !== 0 && (existing === undefined || (existing.id < id && existing.image.log.length === 0)))
       this.#add(group, id, null);
   }
 
   onSubmit(group: number, submission: WalSubmission): void {
-    const replica = this.#all.get(group);
+    const replica = this.#replicas.get(group);
     if (replica === undefined) return;
     replica.image.submit(submission);
     this.#observer.onSubmit?.(replica, submission);
@@ -129,54 +129,54 @@ export class ReplicaTracker {
 
   /** Marks submissions durable up to `walSequence`, and their terms and votes up to `voteSequence`. */
   onDurable(walSequence: number, voteSequence: number): void {
-    for (const { image } of this.#all.values()) image.markDurable(walSequence, voteSequence);
+    for (const { image } of this.#replicas.values()) image.markDurable(walSequence, voteSequence);
   }
 
   onInstallStarted(group: number, index: number, term: number): void {
-    this.#all.get(group)?.image.beginInstall(this.#observer.entriesUpTo?.(group, index, term) ?? []);
+    this.#replicas.get(group)?.image.beginInstall(this.#observer.entriesUpTo?.(group, index, term) ?? []);
   }
 
   onInstallFinished(group: number): void {
-    this.#all.get(group)?.image.finishInstall();
+    this.#replicas.get(group)?.image.finishInstall();
   }
 
   onInstallFailed(group: number): void {
-    this.#all.get(group)?.image.abortInstall();
+    this.#replicas.get(group)?.image.abortInstall();
   }
 
   onRemovalStarted(group: number): void {
-    const replica = this.#all.get(group);
+    const replica = this.#replicas.get(group);
     if (replica !== undefined) replica.isRemoved = true;
   }
 
   onRemovalDurable(group: number): void {
-    const replica = this.#all.get(group);
+    const replica = this.#replicas.get(group);
     if (replica !== undefined) replica.isRemovalDurable = true;
-    this.#all.delete(group);
+    this.#replicas.delete(group);
   }
 
   // ---- Disk replacement
 
-  copy(): TrackerSnapshot {
-    return [...this.#all.values()].map(({ group, id, image, isRemoved }) => [group, id, image.copy(), isRemoved]);
+  copy(): SavedReplicas {
+    return [...this.#replicas.values()].map(({ group, id, image, isRemoved }) => [group, id, image.copy(), isRemoved]);
   }
 
   /**
    * Switches to a disk with the `saved` contents. Each old model is kept as `lostImage`, because peers may have relied
    * on its votes and acknowledgements.
    */
-  replace(saved: TrackerSnapshot): void {
-    for (const replica of this.#all.values()) {
+  replace(saved: SavedReplicas): void {
+    for (const replica of this.#replicas.values()) {
       replica.lostImage = replica.image;
       replica.image = new DiskImage();
     }
-    const previous = new Map(this.#all);
-    this.#all.clear();
-    this.#all.set(META_GROUP, this.meta);
+    const previous = new Map(this.#replicas);
+    this.#replicas.clear();
+    this.#replicas.set(META_GROUP, this.meta);
     for (const [group, id, image, isRemoved] of saved) {
       const existing = previous.get(group);
       const replica = existing?.id === id ? existing : this.#add(group, id, null);
-      this.#all.set(group, replica);
+      this.#replicas.set(group, replica);
       replica.image = image;
       replica.isRemoved = isRemoved; // recovery shows whether the removal was durable
     }
@@ -184,6 +184,6 @@ export class ReplicaTracker {
 
   /** Discards the models of the lost disk, once the node has received all lost entries again. */
   onRepaired(): void {
-    for (const replica of this.#all.values()) replica.lostImage = null;
+    for (const replica of this.#replicas.values()) replica.lostImage = null;
   }
 }

@@ -30,7 +30,7 @@ import { Trace } from '../../ts/simulation/trace.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
 import { CoordinationWorkload } from './coordination-workload.js';
-import { type CrossShardCounts, countCall, countLog } from './cross-shard-counts.js';
+import { type CrossShardCounts, countCall, countLoggedCommands } from './cross-shard-counts.js';
 import { failedOperation, type InjectedFault } from './expected-failures.js';
 import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
@@ -109,7 +109,11 @@ export class Simulation implements SimulationContext {
   #faultCount = 0;
   #isHealed = false;
 
-  constructor(options: RunOptions, write: ((line: string) => void) | null = null, onHistory?: (line: string) => void) {
+  constructor(
+    options: RunOptions,
+    writeLogLine: ((line: string) => void) | null = null,
+    onHistory?: (line: string) => void,
+  ) {
     this.options = options;
     this.#outcomeResolver = new OutcomeResolver(options.sessionsMax);
     this.history = new HistoryRecorder(onHistory);
@@ -127,7 +131,7 @@ export class Simulation implements SimulationContext {
       diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
       observer: {
         onActivity: (node) => this.checker.onActivity(node),
-        onRecords: (slab, start, end) => this.#outcomeResolver.addRecords(slab, start, end),
+        onRecords: (records, start, end) => this.#outcomeResolver.addRecords(records, start, end),
         onReplicaCreated: (replica, origin) => this.checker.onReplicaCreated(replica, origin),
         onSplit: (replica, child) => this.checker.onSplit(replica, child),
         entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
@@ -141,7 +145,7 @@ export class Simulation implements SimulationContext {
       },
     });
     const { time } = this.cluster;
-    this.trace = new Trace(() => time.now(), write);
+    this.trace = new Trace(() => time.now(), writeLogLine);
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
     this.#attachChecker();
@@ -310,7 +314,7 @@ export class Simulation implements SimulationContext {
     const history = this.history.operations();
     const isSharded = this.options.placementEveryMs > 0;
     const log = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
-    countLog(this.#crossShardCounts, log);
+    countLoggedCommands(this.#crossShardCounts, log);
     for (const { batch } of log) this.checker.onBatchApplied(batch);
     this.#histories.push({ history, isSharded, resolved: this.#outcomeResolver.resolve(history, this.checker.groups) });
   }
@@ -398,8 +402,8 @@ export class Simulation implements SimulationContext {
     this.#stepper.enqueueTask(run);
   }
 
-  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', ms: number): void {
-    this.#supervisor.killAndRestart(node, mode, ms);
+  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
+    this.#supervisor.killAndRestart(node, mode, restartAfterMs);
   }
 
   expectFailure(node: SimulatedNode, fault: InjectedFault): void {

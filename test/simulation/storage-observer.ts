@@ -4,7 +4,7 @@ export interface StorageObserver {
    * Called with the encoded log entries in `records[start..end)` when they are submitted to the WAL. The buffer is
    * valid only during the call.
    */
-  onRecords(slab: Uint8Array, start: number, end: number): void;
+  onRecords(records: Uint8Array, start: number, end: number): void;
   /** Called when the simulated disk has new work. */
   onWorkQueued(): void;
 }

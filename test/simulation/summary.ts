@@ -38,9 +38,9 @@ export class Summary {
   get coverageProblem(): string {
     const rare = CROSS_SHARD_KINDS.filter((kind) => (this.#crossShardCounts[kind] ?? 0) < CROSS_SHARD_COUNT_MIN);
     if (rare.length > 0) return `too few cross-shard operations of these kinds: ${rare.join(', ')}`;
-    const minimums = [1_000, 3, 10];
+    const minimumMedians = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
-    const enough = [operations, elections, faults].every((median, i) => median >= (minimums[i] ?? 0));
+    const enough = [operations, elections, faults].every((median, i) => median >= (minimumMedians[i] ?? 0));
     return enough
       ? ''
       : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;

@@ -25,7 +25,7 @@ export class TrackedReplica {
   isRemovalDurable = false;
   readonly #id: ReplicaId;
   #multiRaft: object | null = null;
-  #driver: Replica<PendingRequest> | null = null;
+  #runningReplica: Replica<PendingRequest> | null = null;
 
   /**
    * @param id - The replica id. Pass 0 for the meta group, whose replica ids are node ids, because a joining node has
@@ -43,17 +43,17 @@ export class TrackedReplica {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get driver(): Replica<PendingRequest> | null {
+  get runningReplica(): Replica<PendingRequest> | null {
     const { multiRaft } = this.node;
     if (multiRaft === null || this.isRemoved) return null;
     if (this.group === META_GROUP) return multiRaft.metaReplica;
-    if (this.#multiRaft !== multiRaft) this.#driver = null;
+    if (this.#multiRaft !== multiRaft) this.#runningReplica = null;
     this.#multiRaft = multiRaft;
-    this.#driver ??= multiRaft.replicas.find(({ groupId }) => groupId === this.group) ?? null;
-    return this.#driver;
+    this.#runningReplica ??= multiRaft.replicas.find(({ groupId }) => groupId === this.group) ?? null;
+    return this.#runningReplica;
   }
 
   get raft(): RaftNode | null {
-    return this.driver?.raft ?? null;
+    return this.runningReplica?.raft ?? null;
   }
 }

@@ -14,7 +14,7 @@ import { decodeLockRequests, decodeTxnPayloadHeader } from '../../ts/proto/txn.j
 import { containsKey, hex, type ShardRange } from './shard-range.js';
 
 const LOCK_ID_BYTES = 16;
-const SET_HEADER_BYTES = 28;
+const READ_SET_HEADER_BYTES = 28;
 const ITEM_HEADER_BYTES = 24;
 const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
@@ -97,7 +97,7 @@ function encodeLockId(participant: number, coordinator: number, revision: number
 function keysOfReadSet(readSet: Uint8Array): string[] {
   const view = new DataView(readSet.buffer, readSet.byteOffset, readSet.length);
   const keys: string[] = [];
-  for (let offset = SET_HEADER_BYTES; offset < readSet.length; ) {
+  for (let offset = READ_SET_HEADER_BYTES; offset < readSet.length; ) {
     const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
     keys.push(hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)));
     offset = end + view.getUint32(offset + 4, true);

@@ -168,26 +168,29 @@ export class WorkloadRunner {
   ): Promise<boolean> {
     const { time, trace } = this.#deps;
     const history = this.#deps.history();
-    const op = history.call(caller, request.input, time.now());
-    if (trace.write !== null) trace.log(`client ${caller} invokes operation ${op}: ${JSON.stringify(request.input)}`);
+    const operationId = history.call(caller, request.input, time.now());
+    if (trace.write !== null)
+      trace.log(`client ${caller} invokes operation ${operationId}: ${JSON.stringify(request.input)}`);
     this.inFlight++;
     try {
       const output = await client.perform(request);
-      history.returned(op, output, time.now());
+      history.returned(operationId, output, time.now());
       state.revision = Math.max(state.revision, maxRevisionOf(output));
       this.succeeded++;
       this.#deps.onSuccess(request.input, client instanceof SimulatedHttpClient);
-      if (trace.write !== null) trace.log(`client ${caller} completes operation ${op}: ${JSON.stringify(output)}`);
+      if (trace.write !== null)
+        trace.log(`client ${caller} completes operation ${operationId}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.failed++;
-      if (recordFailure(history, op, request, error, time.now())) this.#unknownWrites++;
-      if (trace.write !== null) trace.log(`client ${caller} fails operation ${op}: ${error.code} ${error.message}`);
+      if (recordFailure(history, operationId, request, error, time.now())) this.#unknownWrites++;
+      if (trace.write !== null)
+        trace.log(`client ${caller} fails operation ${operationId}: ${error.code} ${error.message}`);
       return false;
     } finally {
       this.inFlight--;
-      trace.recordEvent(`${op} answered`);
+      trace.recordEvent(`${operationId} answered`);
     }
   }
 }

@@ -291,10 +291,10 @@ function toObserved(entry: VersionedValue | undefined): ObservedEntry | null {
 
 function toWriteOutput(
   result: { readonly revision: number; readonly previous?: VersionedValue | undefined },
-  previous: boolean,
+  includePrevious: boolean,
 ): Output {
   const { revision } = result;
-  return previous ? { revision, previous: toObserved(result.previous) } : { revision };
+  return includePrevious ? { revision, previous: toObserved(result.previous) } : { revision };
 }
 
 type ConditionalResult =
@@ -315,17 +315,17 @@ export function maxRevisionOf(output: Output): number {
 /** Records a failed call in the history. Returns whether its outcome is unknown. */
 export function recordFailure(
   history: HistoryRecorder,
-  op: number,
+  operationId: number,
   { input }: WorkloadRequest,
   error: EraftError,
   timeMs: number,
 ): boolean {
   if (error.code === 'ERAFT_NOT_A_NUMBER' || error.code === 'ERAFT_OUT_OF_RANGE') {
-    history.returned(op, { refused: true }, timeMs);
+    history.returned(operationId, { refused: true }, timeMs);
     return false;
   }
   const isRead = input.op === 'get' || input.op === 'scan';
   const outcome = isRead ? 'not-applied' : (error.outcome ?? 'unknown');
-  history.failed(op, outcome, timeMs);
+  history.failed(operationId, outcome, timeMs);
   return outcome === 'unknown';
 }

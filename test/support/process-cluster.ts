@@ -248,11 +248,11 @@ export class ProcessCluster {
   /** Waits until a node other than `excludedId` is the leader according to a quorum, and returns its id. */
   async leader(excludedId?: number): Promise<number> {
     for (;;) {
-      const leaderViews = await Promise.all(this.#nodes.map((node) => leaderView(node)));
-      for (const { id, term, leader } of leaderViews) {
+      const views = await Promise.all(this.#nodes.map((node) => leaderView(node)));
+      for (const { id, term, leader } of views) {
         if (id !== leader || id === excludedId) continue;
-        const followers = leaderViews.filter((leaderView) => leaderView.leader === id && leaderView.term === term);
-        if (followers.length * 2 > this.#nodes.length) return id;
+        const supporters = views.filter((view) => view.leader === id && view.term === term);
+        if (supporters.length * 2 > this.#nodes.length) return id;
       }
       await delay(POLL_MS);
     }

@@ -49,11 +49,11 @@ export function makeTempDir(t: TestContext): string {
 
 /** Encodes a `CommandBatch` with one put per entry. */
 export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array {
-  const scratch = new CommandBuffer();
-  for (const [key, value] of Object.entries(entries)) scratch.add(COMMAND.put, 0, 0, key, value);
-  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
-  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
+  const commands = new CommandBuffer();
+  for (const [key, value] of Object.entries(entries)) commands.add(COMMAND.put, 0, 0, key, value);
+  const frame = allocateWriteFrame(commands.headerCount, commands.dataBytes);
+  commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, commands.headerCount);
+  commands.copyData(frame, writeFrameDataOffset(commands.headerCount), 0, commands.dataBytes);
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 
@@ -138,21 +138,21 @@ export class StorageDriver {
    * entry.
    */
   buildRecord(...batches: readonly Uint8Array[]): Uint8Array {
-    const payload = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
-    const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
+    const payloadBytes = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
+    const record = new Uint8Array(RECORD_HEADER_BYTES + payloadBytes);
     let offset = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
-      slab.set(encodePart(0, batch), offset);
+      record.set(encodePart(0, batch), offset);
       offset += BATCH_HEADER_BYTES + padded(batch.length);
-      const commands = this.storage.log.verifyBatch(batch, 0, batch.length);
-      assert.ok(commands > 0, `verifyBatch rejected the batch with code ${commands}`);
-      count += commands;
+      const commandCount = this.storage.log.verifyBatch(batch, 0, batch.length);
+      assert.ok(commandCount > 0, `verifyBatch rejected the batch with code ${commandCount}`);
+      count += commandCount;
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
     const end = this.storage.log.sealRecord(
-      slab,
+      record,
       0,
       offset,
       kind,
@@ -163,15 +163,15 @@ export class StorageDriver {
       this.nextRevision,
       count,
     );
-    assert.equal(end, slab.length);
+    assert.equal(end, record.length);
     this.nextRevision += count;
-    return slab;
+    return record;
   }
 
   /** Submits the next record to the WAL, and returns its WAL sequence number. */
   submit(...batches: readonly Uint8Array[]): number {
-    const buildRecord = this.buildRecord(...batches);
-    return this.storage.log.submit(buildRecord, 0, buildRecord.length, NO_HARD_STATES, 0);
+    const record = this.buildRecord(...batches);
+    return this.storage.log.submit(record, 0, record.length, NO_HARD_STATES, 0);
   }
 
   /** Waits until `condition` is true. Polls the storage before each check, and checks again only after `onProgress`. */

@@ -1,7 +1,7 @@
 import { AbstractIterator } from 'abstract-level';
 import { compareBytes } from '../base/bytes.js';
 import type { KeyValue, ScanOptions } from '../client/key-value.js';
-import { parseRange } from '../client/range.js';
+import { resolveRange } from '../client/range.js';
 
 /** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
@@ -74,7 +74,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
   /** Moves to `target`. A target outside the iterator's range ends the iteration. */
   protected _seek(target: Uint8Array): void {
     const key = Buffer.concat([this.#prefix, target]);
-    const { first, end } = parseRange(this.#range);
+    const { first, end } = resolveRange(this.#range);
     const isWithin = compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
     this.#remaining = isWithin ? { ...this.#range, [this.#options.reverse ? 'lte' : 'gte']: key } : undefined;
     this.#page = [];

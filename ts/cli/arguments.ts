@@ -28,11 +28,11 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
   const trailingOptions = takeOptions(command, remaining);
   if (remaining[0] === '--') operands.push(...remaining.splice(0).slice(1));
   const [unexpected] = remaining;
-  const dashIndex = operands.findIndex((text) => text.startsWith('-'));
-  if (unexpected !== undefined && !unexpected.startsWith('-') && dashIndex >= 0) {
+  const dashedOperandIndex = operands.findIndex((text) => text.startsWith('-'));
+  if (unexpected !== undefined && !unexpected.startsWith('-') && dashedOperandIndex >= 0) {
     throw new UsageError(
       `too many arguments: ${JSON.stringify(unexpected)}`,
-      `${JSON.stringify(operands[dashIndex])} is in the position of the ${dashIndex === 0 ? 'key' : 'value'}, so it was not parsed as an option`,
+      `${JSON.stringify(operands[dashedOperandIndex])} is in the position of the ${dashedOperandIndex === 0 ? 'key' : 'value'}, so it was not parsed as an option`,
       `put options before the key or ${secondArgument === undefined ? 'after it' : 'after the value'}; eraft ${command.name()} --help lists the options`,
     );
   }

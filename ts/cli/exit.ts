@@ -61,10 +61,10 @@ export function renderError(error: unknown): string {
     if (cause !== undefined && !error.message.includes(cause)) lines.push(`  why:  ${cause}`);
   }
   if (!/^\s*do:/m.test(error.message)) lines.push(`  do:   ${ADVICE[error.code]}`);
-  const exit = `(exit ${exitCodeOf(error)})`;
-  if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exit}${outcomeSuffix(error)}`);
+  const exitNote = `(exit ${exitCodeOf(error)})`;
+  if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exitNote}${outcomeSuffix(error)}`);
   // If the message has its own `code:` line, insert the exit code there.
-  return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exit}`)}\n`;
+  return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exitNote}`)}\n`;
 }
 
 function outcomeSuffix(error: EraftError): string {

@@ -4,7 +4,7 @@ import { fstatSync, write, writeSync } from 'node:fs';
 
 /** The maximum size of the queue that fills while a write is in progress. Further lines are dropped. */
 const QUEUED_CHARACTERS_MAX = 1024 * 1024;
-const QUEUED_WITH_AUDIT_MAX = 16 * QUEUED_CHARACTERS_MAX;
+const AUDIT_QUEUED_CHARACTERS_MAX = 16 * QUEUED_CHARACTERS_MAX;
 
 /** Writes `text` asynchronously, and calls `done` when the write has completed or failed. */
 export type LogSink = (text: string, done: (error?: Error | null) => void) => void;
@@ -39,7 +39,7 @@ export class LogWriter {
    * ordinary lines cannot cause them to be dropped.
    */
   writeAudit(line: string): void {
-    this.#enqueue(line, QUEUED_WITH_AUDIT_MAX);
+    this.#enqueue(line, AUDIT_QUEUED_CHARACTERS_MAX);
   }
 
   /** Called at process exit. Later lines are only queued, to be collected by `takeQueued`. */

@@ -32,7 +32,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
     writer.pause();
     rateLimiter.endWindow();
   });
-  const method = (level: Level): Logger[Level] => {
+  const createLogMethod = (level: Level): Logger[Level] => {
     const enabled = LEVELS.indexOf(level) >= LEVELS.indexOf(minLevel as Level);
     return (message, fields) => {
       if (message === AUDIT_MESSAGE) writer.writeAudit(formatLine(level, message, fields));
@@ -41,10 +41,10 @@ export function openLogger(minLevel: string, format: string, context: LogContext
     };
   };
   return {
-    debug: method('debug'),
-    info: method('info'),
-    warn: method('warn'),
-    error: method('error'),
+    debug: createLogMethod('debug'),
+    info: createLogMethod('info'),
+    warn: createLogMethod('warn'),
+    error: createLogMethod('error'),
     get dropped() {
       return writer.dropped;
     },

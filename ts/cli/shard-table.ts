@@ -49,7 +49,7 @@ export function formatShardTable(
     const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
     const unreachableMembers = nodes.filter((node) => unreachable.includes(node));
     const leaderCell = leader === null || unreachableMembers.includes(leader) ? 'NONE' : String(leader);
-    const liveCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : formatBytes(bytes)] : [];
+    const leaderAndSizeCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : formatBytes(bytes)] : [];
     const notes = [
       unreachableMembers.length === 0
         ? ''
@@ -63,7 +63,7 @@ export function formatShardTable(
       String(id),
       formatKey(start),
       nodes.join(', '),
-      ...liveCells,
+      ...leaderAndSizeCells,
       shard.origin ? formatShardOrigin(shard.origin) : '-',
       notesCell,
     ]);

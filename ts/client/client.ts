@@ -8,7 +8,7 @@ import { emitSafely } from '../base/user-callbacks.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.js';
 import { CALL_DEFAULTS, KeyValueClient } from './key-value-client.js';
-import { assertOptionsObject, parseTimeout, validateInteger } from './options.js';
+import { assertOptionsObject, validateInteger, validateTimeout } from './options.js';
 import { parseEndpoints } from './transport/endpoints.js';
 import { NetworkTransport } from './transport/network-transport.js';
 import { type Dial, dialWebSocket, withToken } from './transport/node-socket.js';
@@ -138,15 +138,15 @@ export class Client extends KeyValueClient {
     environment: ClientEnvironment = {},
   ): Promise<Client> {
     validateClientOptions(options);
-    const timeoutMs = parseTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
+    const timeoutMs = validateTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
     const connection = new ConnectionState();
     const transport = new NetworkTransport(
       {
         endpoints: parseEndpoints(endpoints),
         cluster: options.cluster ?? '',
         name: options.name ?? '',
-        connectTimeoutMs: parseTimeout(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs),
-        silenceMs: parseTimeout(options.silenceMs, CLIENT_DEFAULTS.silenceMs),
+        connectTimeoutMs: validateTimeout(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs),
+        silenceMs: validateTimeout(options.silenceMs, CLIENT_DEFAULTS.silenceMs),
         clock: environment.clock ?? systemClock({ keepAlive: false }),
         random: environment.random ?? Math.random,
         tls: options.tls && (await loadTls(options.tls)),

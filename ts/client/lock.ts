@@ -20,14 +20,14 @@ import { formatKey } from './format-key.js';
 import type { Lock, LockOptions } from './key-value.js';
 import {
   createCommand,
-  parseFlag,
-  parseSignal,
-  parseTimeout,
   TIMEOUT_MS_MAX,
+  validateFlag,
   validateInteger,
   validateOptionNames,
+  validateSignal,
+  validateTimeout,
 } from './options.js';
-import { parseRange } from './range.js';
+import { resolveRange } from './range.js';
 import {
   type CommandResult,
   fetchChanges,
@@ -67,10 +67,10 @@ export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOpt
   const { ttlMs = TTL_MS.default, value = '' } = options;
   validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
   assertBytes(value, 'value');
-  const shouldWait = parseFlag(options.wait ?? true, 'wait');
+  const shouldWait = validateFlag(options.wait ?? true, 'wait');
   const deadline =
-    deps.clock.now() + parseTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
-  const signal = parseSignal(options);
+    deps.clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
+  const signal = validateSignal(options);
   if (signal?.aborted) throw abortError(signal, 'not-applied');
   return await new LockRequest(deps, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, shouldWait);
 }
@@ -158,7 +158,7 @@ class LockRequest {
    */
   async #waitForNotification(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
-    const request = { ...position, ...parseRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
+    const request = { ...position, ...resolveRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
     const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());

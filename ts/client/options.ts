@@ -56,14 +56,14 @@ export function validateWriteOptions(method: keyof typeof WRITE_OPTION_NAMES, op
 }
 
 /** Returns the validated `ttlMs` option, or 0 if it is absent. */
-export function parseTtl(options: TtlOptions | undefined): number {
+export function validateTtl(options: TtlOptions | undefined): number {
   if (options?.ttlMs === undefined) return 0;
   validateInteger(options.ttlMs, 'ttlMs', 1);
   return options.ttlMs;
 }
 
 /** Returns the validated timeout, or `defaultMs` if it is absent. */
-export function parseTimeout(timeoutMs: unknown, defaultMs: number): number {
+export function validateTimeout(timeoutMs: unknown, defaultMs: number): number {
   if (timeoutMs === undefined) return defaultMs;
   if (typeof timeoutMs !== 'number') throw new TypeError('timeoutMs must be a number');
   if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX))
@@ -72,7 +72,7 @@ export function parseTimeout(timeoutMs: unknown, defaultMs: number): number {
 }
 
 /** Returns the validated `signal` option. */
-export function parseSignal(options: CallOptions | undefined): AbortSignal | undefined {
+export function validateSignal(options: CallOptions | undefined): AbortSignal | undefined {
   const signal = options?.signal;
   if (signal !== undefined && !(signal instanceof AbortSignal)) throw new TypeError('signal must be an AbortSignal');
   return signal;
@@ -95,7 +95,7 @@ function validateBoolean(value: unknown, name: string): asserts value is boolean
 }
 
 /** Returns a validated boolean option. An absent option is false. */
-export function parseFlag(value: unknown, name: string): boolean {
+export function validateFlag(value: unknown, name: string): boolean {
   validateBoolean(value, name);
   return value === true;
 }
@@ -105,7 +105,7 @@ export interface ReadMode {
   readonly minRevision: number;
 }
 
-export function parseReadMode(options: ReadOptions | undefined): ReadMode {
+export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
   const consistency = options?.consistency ?? 'linearizable';
   if (!Object.hasOwn(CONSISTENCY, consistency)) {
     throw new TypeError(`consistency must be 'linearizable' or 'stale', got ${String(consistency)}`);
@@ -159,7 +159,7 @@ export function operationCommand(operation: Operation): Command {
   if (fields === undefined || secondMatch !== undefined)
     throw new TypeError('an operation must have exactly one of put, append, delete and increment');
   validateOptionNames(fields[0], operation, fields);
-  if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, parseTtl(operation));
+  if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation));
   if ('append' in operation) return commandWithValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     assertBytes(operation.delete, 'key');
@@ -167,7 +167,7 @@ export function operationCommand(operation: Operation): Command {
   }
   assertBytes(operation.increment, 'key');
   validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
-  return incrementCommand(operation.increment, operation.by, parseTtl(operation));
+  return incrementCommand(operation.increment, operation.by, validateTtl(operation));
 }
 
 export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {

@@ -51,7 +51,7 @@ export const EMPTY_RANGE: Range = { first: new Uint8Array([0]), end: new Uint8Ar
  *
  * @throws TypeError or ERAFT_KEY_TOO_LARGE for an invalid bound.
  */
-export function parseRange(options: RangeOptions): Range {
+export function resolveRange(options: RangeOptions): Range {
   const lowerBounds: (Uint8Array | undefined)[] = [];
   const upperBounds: (Uint8Array | undefined)[] = [];
   if (options.prefix !== undefined) {

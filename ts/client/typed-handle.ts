@@ -40,19 +40,19 @@ import {
   conditionCommand,
   incrementCommand,
   operationCommand,
-  parseFlag,
-  parseReadMode,
-  parseSignal,
-  parseTimeout,
-  parseTtl,
   READ_OPTION_NAMES,
   type ReadMode,
+  resolveReadMode,
   transactCommand,
+  validateFlag,
   validateInteger,
   validateOptionNames,
+  validateSignal,
+  validateTimeout,
+  validateTtl,
   validateWriteOptions,
 } from './options.js';
-import { parseRange, validateDeleteRange } from './range.js';
+import { resolveRange, validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
@@ -63,7 +63,7 @@ import { createWatch } from './watch/watch.js';
 import {
   APPEND_DECODER,
   BLIND_DECODER,
-  deleteRangeDecoder,
+  deleteRangeResultMapper,
   INCREMENT_DECODER,
   PREVIOUS_DECODER,
   type ResultDecoder,
@@ -129,7 +129,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
         this.#parseUnabortedSignal(options);
-        parseReadMode(options);
+        resolveReadMode(options);
         this.#deps.assertOpen();
         resolve([]);
         return;
@@ -174,7 +174,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   ): void {
     validateOptionNames('a read', options, READ_OPTION_NAMES);
     const signal = this.#parseUnabortedSignal(options);
-    const mode = parseReadMode(options);
+    const mode = resolveReadMode(options);
     const deadline = this.#computeDeadline(options);
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
@@ -199,7 +199,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       assertBytes(value, 'value');
       validateWriteOptions('put', options);
-      this.#putOrDelete(resolve, reject, COMMAND.put, key, value, parseTtl(options), options);
+      this.#putOrDelete(resolve, reject, COMMAND.put, key, value, validateTtl(options), options);
     });
   }
 
@@ -226,7 +226,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
       validateWriteOptions('increment', options);
-      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [incrementCommand(key, by, parseTtl(options))], options);
+      this.#write(
+        resolve,
+        reject,
+        INCREMENT_DECODER,
+        NO_KEYS,
+        [incrementCommand(key, by, validateTtl(options))],
+        options,
+      );
     });
   }
 
@@ -255,14 +262,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   ): Promise<{ revision: number; count: number }> {
     return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
       validateDeleteRange(options, extraArgument);
-      const range = parseRange(options);
+      const range = resolveRange(options);
       if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
       const deletion = new RangeDeletion(
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
-        parseFlag(options.reverse, 'reverse'),
+        validateFlag(options.reverse, 'reverse'),
       );
-      this.#write(resolve, reject, deleteRangeDecoder(deletion), NO_KEYS, [], options);
+      this.#write(resolve, reject, deleteRangeResultMapper(deletion), NO_KEYS, [], options);
     });
   }
 
@@ -275,7 +282,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
-      const put = buildCommand(COMMAND.put, 0, condition.key, value, parseTtl(options));
+      const put = buildCommand(COMMAND.put, 0, condition.key, value, validateTtl(options));
       const keys = [this.#codec.fromCallerKey(condition.key)];
       this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(2), condition, put], options);
     });
@@ -335,7 +342,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     ttlMs: number,
     options: WriteOptions | undefined,
   ): void {
-    const returnsPrevious = parseFlag(options?.previous, 'previous');
+    const returnsPrevious = validateFlag(options?.previous, 'previous');
     const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
@@ -358,14 +365,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   #parseUnabortedSignal(options: CallOptions | undefined): AbortSignal | undefined {
     assertOptionsObject(options);
-    const signal = parseSignal(options);
+    const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     return signal;
   }
 
   #computeDeadline(options: CallOptions | undefined): number {
     this.#deps.assertOpen();
-    return this.#deps.turn.now() + parseTimeout(options?.timeoutMs, this.#deps.timeoutMs);
+    return this.#deps.turn.now() + validateTimeout(options?.timeoutMs, this.#deps.timeoutMs);
   }
 
   // Locks, status and closing.
@@ -406,7 +413,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
     assertOptionsObject(options);
-    await this.#deps.close(parseTimeout(options?.timeoutMs, this.#deps.timeoutMs));
+    await this.#deps.close(validateTimeout(options?.timeoutMs, this.#deps.timeoutMs));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

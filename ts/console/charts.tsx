@@ -35,9 +35,9 @@ const CHARTS: readonly ChartSpec[] = [
   { title: 'Log', lines: [['logBytes', 'largest node']], ...BYTE_AXIS },
   { title: 'Store', lines: [['storeBytes', 'largest node']], ...BYTE_AXIS },
 ];
-const TIME_RANGES = { '5 min': 5, '15 min': 15, '1 hour': 60 };
+const TIME_RANGE_MINUTES = { '5 min': 5, '15 min': 15, '1 hour': 60 };
 const MINUTE_MS = 60_000;
-const HEIGHT = 132;
+const CHART_HEIGHT_PX = 132;
 
 export function Charts({ points, theme }: { points: readonly TrendPoint[]; theme: string }) {
   const [minutes, setMinutes] = useState(60);
@@ -47,7 +47,7 @@ export function Charts({ points, theme }: { points: readonly TrendPoint[]; theme
       <div class="row title">
         <h2>Activity</h2>
         <div class="switch">
-          {Object.entries(TIME_RANGES).map(([name, span]) => (
+          {Object.entries(TIME_RANGE_MINUTES).map(([name, span]) => (
             <button key={name} type="button" aria-pressed={span === minutes} onClick={() => setMinutes(span)}>
               {name}
             </button>
@@ -70,7 +70,7 @@ function Chart({ spec, points }: { spec: ChartSpec; points: readonly TrendPoint[
   useEffect(() => {
     const element = container.current as HTMLDivElement;
     const chart = new uPlot(plotOptions(spec, element, setHoveredMs), toPlotData(spec, points), element);
-    const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: HEIGHT }));
+    const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height: CHART_HEIGHT_PX }));
     observer.observe(element);
     setPlot(chart);
     return () => {
@@ -128,7 +128,7 @@ function plotOptions(
   const formatTime = new Intl.DateTimeFormat('en', { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' }).format;
   return {
     width: element.clientWidth,
-    height: HEIGHT,
+    height: CHART_HEIGHT_PX,
     ms: 1,
     padding: [8, 16, 0, 0],
     legend: { show: false },
@@ -180,6 +180,6 @@ function timeRange(firstMs: number, lastMs: number): [number, number] {
  * dots.
  */
 function isolatedPointIndexes({ data }: uPlot, series: number): number[] {
-  const values = Array.from(data[series] ?? [], (value) => typeof value === 'number');
-  return values.flatMap((hasValue, i) => (hasValue && !values[i - 1] && !values[i + 1] ? [i] : []));
+  const isPresent = Array.from(data[series] ?? [], (value) => typeof value === 'number');
+  return isPresent.flatMap((hasValue, i) => (hasValue && !isPresent[i - 1] && !isPresent[i + 1] ? [i] : []));
 }

@@ -3,7 +3,7 @@ import type { JsonBytes } from '../base/bytes.js';
 import { errorMessage, HttpError, httpStatusOf, poll, readLines, request } from './api.js';
 import { encodeQueryBytes, fromJsonBytes, preview, unescapeBytes } from './bytes.js';
 
-const PAGE_ENTRIES = 50;
+const PAGE_ENTRIES_MAX = 50;
 const PAGE_CHARS_MAX = 4_000_000;
 const CHANGES_MAX = 100;
 const UPDATE_INTERVAL_MS = 250;
@@ -38,8 +38,8 @@ export async function listEntries(prefix: string, after: JsonBytes | undefined):
 async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   const entries = [];
   let chars = 0;
-  for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES + 1}`))) {
-    if (entries.length === PAGE_ENTRIES || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
+  for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES_MAX + 1}`))) {
+    if (entries.length === PAGE_ENTRIES_MAX || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
     const entry: Entry | { error: HttpError['body'] } = JSON.parse(line);
     if ('error' in entry) throw new HttpError(503, entry.error);
     entries.push({ ...entry, bytes: fromJsonBytes(entry.value).length });

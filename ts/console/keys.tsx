@@ -19,12 +19,12 @@ interface ListPosition {
 }
 
 export function KeysView({ rights: { admin, read, write } }: { rights: Rights }) {
-  const writable = admin ? [''] : write;
-  const readable = [...new Set([...writable, ...read].map(escapeBytes))].sort();
-  return readable.length === 0 ? (
+  const writablePrefixes = admin ? [''] : write;
+  const readablePrefixes = [...new Set([...writablePrefixes, ...read].map(escapeBytes))].sort();
+  return readablePrefixes.length === 0 ? (
     <p class="card empty">You do not have permission to read any keys.</p>
   ) : (
-    <KeyBrowser readable={readable} writable={writable} />
+    <KeyBrowser readable={readablePrefixes} writable={writablePrefixes} />
   );
 }
 

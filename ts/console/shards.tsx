@@ -39,9 +39,11 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
   const [requestedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
-  const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0);
-  const page = requestedPage * SHARDS_PER_PAGE < listed.length ? requestedPage : 0;
-  const startShardAction = status.shards && startAction;
+  const listedShards = shards.filter(
+    ({ state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0,
+  );
+  const page = requestedPage * SHARDS_PER_PAGE < listedShards.length ? requestedPage : 0;
+  const startRowAction = status.shards && startAction;
   const count = status.shardCount ?? 1;
   return (
     <section aria-label="Shards">
@@ -86,17 +88,17 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
               'Lag',
               'Size',
               'Split',
-              ...(startShardAction ? ['Actions'] : []),
+              ...(startRowAction ? ['Actions'] : []),
             ]}
           />
           <tbody>
-            {listed.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
-              <ShardRow key={shard.id} shard={shard} status={status} startAction={startShardAction} />
+            {listedShards.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
+              <ShardRow key={shard.id} shard={shard} status={status} startAction={startRowAction} />
             ))}
           </tbody>
         </table>
-        {listed.length === 0 && <p class="empty">No shard is moving or unhealthy.</p>}
-        <Pager page={page} hasMore={(page + 1) * SHARDS_PER_PAGE < listed.length} onPage={setPage} />
+        {listedShards.length === 0 && <p class="empty">No shard is moving or unhealthy.</p>}
+        <Pager page={page} hasMore={(page + 1) * SHARDS_PER_PAGE < listedShards.length} onPage={setPage} />
       </div>
       <p class="row muted legend">
         {Object.entries(REPLICA_ROLE_LABELS).map(([role, name]) => (

@@ -24,15 +24,15 @@ export const checkAddresses: Check = function* (input) {
   yield* checkEndpoints(input);
   yield* checkAdvertisedAddresses(input);
   // Skip nodes that run with the wrong data directory (`identityMismatch`): groups.ts reports those.
-  const ids = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
+  const checkedNodeIds = idsOf(reachableNodes.filter(({ role }) => role !== 'identityMismatch'));
   const links = reachableNodes
-    .filter(({ id }) => ids.includes(id))
+    .filter(({ id }) => checkedNodeIds.includes(id))
     .flatMap(({ id: from, peers = [] }) =>
-      peers.filter(({ id }) => ids.includes(id)).map((peer) => ({ from, ...peer })),
+      peers.filter(({ id }) => checkedNodeIds.includes(id)).map((peer) => ({ from, ...peer })),
     );
-  const broken = links.filter(({ connected }) => !connected);
-  for (const targetId of new Set(idsOf(broken))) {
-    const brokenToTarget = broken.filter(({ id }) => id === targetId);
+  const brokenLinks = links.filter(({ connected }) => !connected);
+  for (const targetId of new Set(idsOf(brokenLinks))) {
+    const brokenToTarget = brokenLinks.filter(({ id }) => id === targetId);
     yield {
       code: 'link-broken',
       severity: 'warning',
@@ -50,7 +50,7 @@ export const checkAddresses: Check = function* (input) {
   const linkSummary =
     links.length === 0
       ? 'no links to check'
-      : `${links.length - broken.length} of ${formatCount(links.length, 'link')} up`;
+      : `${links.length - brokenLinks.length} of ${formatCount(links.length, 'link')} up`;
   return probes.length === 0
     ? linkSummary
     : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;

@@ -26,13 +26,13 @@ export function isParticipating({ role }: NodeStatus): boolean {
  */
 export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; shards: readonly GroupHealth[] } {
   const { nodes, learners = [] } = status;
-  const active = new Set(idsOf(nodes.filter(isParticipating)));
-  const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []).filter(({ node }) => active.has(node));
+  const participatingIds = new Set(idsOf(nodes.filter(isParticipating)));
+  const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []).filter(({ node }) => participatingIds.has(node));
   const assess = (shard: ShardStatus): GroupHealth => {
-    const missing = shard.nodes.filter((node) => !active.has(node));
+    const missing = shard.nodes.filter((node) => !participatingIds.has(node));
     const isDown = 2 * missing.length >= shard.nodes.length;
     // The reported leader may be stale: it is still listed for a while after it has failed.
-    const leader = isDown || !active.has(shard.leader ?? 0) ? null : shard.leader;
+    const leader = isDown || !participatingIds.has(shard.leader ?? 0) ? null : shard.leader;
     const stateWithLeader = missing.length > 0 ? 'degraded' : 'healthy';
     const stateWithoutLeader = isDown ? 'down' : 'leaderless';
     const state = leader === null ? stateWithoutLeader : stateWithLeader;

@@ -27,10 +27,10 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
     return 'not formed';
   }
   const { metaGroup, shards } = assessGroups(status);
-  const dataShards = shards.filter((shard) => shard !== metaGroup);
-  if (metaGroup.state === 'down') yield noQuorumFinding(metaGroup, dataShards.length > 0);
+  const nonMetaShards = shards.filter((shard) => shard !== metaGroup);
+  if (metaGroup.state === 'down') yield noQuorumFinding(metaGroup, nonMetaShards.length > 0);
   else if (metaGroup.state === 'leaderless') yield noLeaderFinding('the cluster');
-  yield* checkShards(dataShards);
+  yield* checkShards(nonMetaShards);
   // Use the minimum, because a node that was down also counts all the elections that it missed.
   const elections = Math.min(...nodesWithVitals.map(({ vitals }) => vitals.elections));
   if (nodesWithVitals.length > 0 && elections > ELECTIONS_MAX) {
@@ -141,13 +141,13 @@ export const checkNodes: Check = function* (input) {
 
 function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInput, metaGroup: GroupHealth): Finding {
   const peerReports = reachableNodes.flatMap(({ peers = [] }) => peers).filter((peer) => peer.id === id);
-  const refused = peerReports.find((peer) => peer.refused !== undefined)?.refused;
-  if (refused !== undefined) {
+  const rejectionReason = peerReports.find((peer) => peer.refused !== undefined)?.refused;
+  if (rejectionReason !== undefined) {
     return {
       code: 'node-rejected',
       severity: 'warning',
       summary: `connections between node ${id} and the other nodes are rejected`,
-      explanation: `${refused}.`,
+      explanation: `${rejectionReason}.`,
       remedy: `Read the log of node ${id}. Correct its data directory, version or certificate, and restart it.`,
     };
   }

@@ -10,7 +10,7 @@ import { assessGroups } from './group-health.js';
 const SYNC_MS_MAX = 25;
 /** The minimum number of fsyncs needed to judge a disk's latency. */
 const SYNCS_MIN = 10;
-const STALLED_MS = 1_000;
+const SYNC_STALLED_MS = 1_000;
 /**
  * The free space below which a disk is reported: twice the default size limit of the log. A small disk needs only a
  * quarter of its size, but every disk needs room for a second copy of the store.
@@ -52,7 +52,7 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
 
 function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'][number]): Generator<Finding> {
   const { syncMs, syncs, syncPendingMs, disk } = vitals;
-  if (syncPendingMs > STALLED_MS) {
+  if (syncPendingMs > SYNC_STALLED_MS) {
     yield {
       code: 'disk-stalled',
       severity: 'critical',

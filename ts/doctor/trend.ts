@@ -26,24 +26,24 @@ export function computeTrendPoint(
   previousNodes: readonly NodeStatus[],
   currentNodes: readonly NodeStatus[],
 ): TrendPoint {
-  const pairs = currentNodes.flatMap(({ id, vitals: current }) => {
+  const vitalsPairs = currentNodes.flatMap(({ id, vitals: current }) => {
     const previous = previousNodes.find((node) => node.id === id)?.vitals;
     return current && previous?.startedMs === current.startedMs && previous.uptimeMs < current.uptimeMs
       ? [{ previous, current }]
       : [];
   });
   const sum = (select: (current: Vitals, previous: Vitals) => number): number =>
-    pairs.reduce((total, { current, previous }) => total + select(current, previous), 0);
+    vitalsPairs.reduce((total, { current, previous }) => total + select(current, previous), 0);
   const rate = (counter: 'writes' | 'reads'): number | null =>
-    pairs.length === 0
+    vitalsPairs.length === 0
       ? null
-      : toFourDigits(
+      : toFourSignificantDigits(
           sum(
             (current, previous) =>
               (1000 * (current[counter] - previous[counter])) / (current.uptimeMs - previous.uptimeMs),
           ),
         );
-  const { bounds = [], counts = [] } = pairs[0]?.current.writeSeconds ?? {};
+  const { bounds = [], counts = [] } = vitalsPairs[0]?.current.writeSeconds ?? {};
   const bucketDeltas = counts.map((_, i) =>
     sum((current, previous) => (current.writeSeconds.counts[i] ?? 0) - (previous.writeSeconds.counts[i] ?? 0)),
   );
@@ -74,12 +74,13 @@ function quantileMs(quantile: number, bounds: readonly number[], counts: readonl
   let rank = quantile * counts.reduce((total, count) => total + count, 0);
   for (const [i, count] of counts.entries()) {
     const low = bounds[i - 1] ?? 0;
-    if (count > 0 && rank <= count) return toFourDigits(1000 * (low + (((bounds[i] ?? low) - low) * rank) / count));
+    if (count > 0 && rank <= count)
+      return toFourSignificantDigits(1000 * (low + (((bounds[i] ?? low) - low) * rank) / count));
     rank -= count;
   }
   return null;
 }
 
-function toFourDigits(value: number): number {
+function toFourSignificantDigits(value: number): number {
   return Number(value.toPrecision(4));
 }

@@ -10,7 +10,7 @@ import { LIMITS } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
 import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
-import { parseFlag } from '../client/options.js';
+import { validateFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
 import { closedError } from '../client/typed-handle.js';
 import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
@@ -423,7 +423,7 @@ export class Store extends KeyValueClient {
  */
 function resolveStoreOptions(options: StoreOptions): StoreOptions {
   validateNodeOptions('Store.open', options, ['shared']);
-  const shared = parseFlag(options.shared, 'shared');
+  const shared = validateFlag(options.shared, 'shared');
   if (shared && options.join !== undefined) {
     const advice =
       'Join once without shared, and afterwards open the directory with listen and shared but without join';

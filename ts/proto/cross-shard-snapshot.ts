@@ -53,7 +53,7 @@ export type CrossShardSnapshotRequest =
 
 export const toHex = (key: Bytes): string => Buffer.from(key).toString('hex');
 
-export function decodeRange({ first, end }: HexKeyRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
+export function rangeFromHex({ first, end }: HexKeyRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
   return { first: Buffer.from(first, 'hex'), end: Buffer.from(end, 'hex') };
 }
 

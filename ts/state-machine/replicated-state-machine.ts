@@ -9,7 +9,7 @@ import { emitSafely, safeLogger } from '../base/user-callbacks.js';
 import type { Cluster } from '../client/admin/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
 import { CALL_DEFAULTS } from '../client/key-value-client.js';
-import { parseTimeout, TIMEOUT_MS_MAX, validateInteger } from '../client/options.js';
+import { TIMEOUT_MS_MAX, validateInteger, validateTimeout } from '../client/options.js';
 import { keepAliveUntil } from '../embed/keep-alive.js';
 import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from '../embed/options.js';
 import { type RecoverOptions, recover } from '../embed/recovery.js';
@@ -136,7 +136,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
     assertStateMachine(stateMachine);
     if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
-    const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
+    const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
     const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'stateMachine' });
@@ -320,7 +320,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * await counter.close();
    */
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
-    const timeoutMs = parseTimeout(options?.timeoutMs, this.#timeoutMs);
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
     this.#closing ??= keepAliveUntil(this.#runtime.close(timeoutMs).then(() => this.#node.close()));
     await this.#closing;
   }

@@ -14,7 +14,7 @@ import { EraftError, type Outcome } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { CallOptions } from '../client/key-value.js';
 import { LocalTransport } from '../client/local-transport.js';
-import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '../client/options.js';
+import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
 import type { KvNode } from '../kv/kv-node.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { Applier } from './applier.js';
@@ -93,8 +93,8 @@ export class StateMachineRuntime {
       if (this.#createRejection !== null) throw this.#createRejection('not-applied');
       this.#proposer.add(
         command,
-        parseTimeout(options?.timeoutMs, this.#options.timeoutMs),
-        parseSignal(options),
+        validateTimeout(options?.timeoutMs, this.#options.timeoutMs),
+        validateSignal(options),
         resolve,
       );
     });
@@ -142,9 +142,9 @@ export class StateMachineRuntime {
         'ERAFT_OVERLOADED',
         `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`,
       );
-    const [timeoutMs, signal] = [parseTimeout(options?.timeoutMs, this.#options.timeoutMs), parseSignal(options)];
+    const [timeoutMs, signal] = [validateTimeout(options?.timeoutMs, this.#options.timeoutMs), validateSignal(options)];
     const deadline = this.#options.clock.now() + timeoutMs;
-    const isStale = parseReadMode(options).consistency === CONSISTENCY.stale;
+    const isStale = resolveReadMode(options).consistency === CONSISTENCY.stale;
     const position = isStale ? 0 : await this.journalStore.lastPosition({ timeoutMs, signal });
     return await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, readState);
   }

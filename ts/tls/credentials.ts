@@ -65,7 +65,7 @@ export async function readPems(options: ClientTlsOptions): Promise<PemTexts> {
  *   root in `ca`. Undefined skips both checks, because no peer will verify the certificate.
  * @throws {@link EraftError} `ERAFT_TLS` if a check fails.
  */
-export function parseCredentials(
+export function credentialsFromPem(
   options: ClientTlsOptions,
   pems: PemTexts,
   expectedNodeId: number | undefined,

@@ -12,7 +12,7 @@ import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { TlsAcceptor, type TlsAcceptorOptions } from './acceptor.js';
-import { type PemTexts, parseCredentials, readPems, type TlsCredentials } from './credentials.js';
+import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
 import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import { verifyWithSelfHandshake } from './self-test.js';
@@ -56,7 +56,7 @@ export class TlsContext {
     this.clock = clock;
     this.logger = logger;
     // Zero requires a node certificate with any id. Reloaded certificates must then keep that id.
-    this.credentials = parseCredentials(options, pems, hasPeers ? 0 : undefined);
+    this.credentials = credentialsFromPem(options, pems, hasPeers ? 0 : undefined);
     this.#expectedNodeId = hasPeers ? this.credentials.nodeId : undefined;
   }
 
@@ -146,7 +146,7 @@ export class TlsContext {
     const old = this.credentials;
     if (isDeepStrictEqual(pems, old.pems)) return '';
     try {
-      const credentials = parseCredentials(this.options, pems, this.#expectedNodeId);
+      const credentials = credentialsFromPem(this.options, pems, this.#expectedNodeId);
       if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
       this.credentials = credentials;
       const caRemoved = old.caFingerprints.some(

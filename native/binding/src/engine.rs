@@ -243,8 +243,8 @@ impl Engine {
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
         let progress: Progress = self.handle.poll();
         let numbers = [
-            to_js_number(progress.durable),
-            f64::from(progress.failed),
+            to_js_number(progress.durable_seq),
+            f64::from(progress.failure_code),
             f64::from(u8::from(progress.disk_full)),
             to_js_number(progress.sync_pending_micros),
             to_js_number(progress.results_bytes),
@@ -252,9 +252,9 @@ impl Engine {
             to_js_number(progress.log_bytes),
             to_js_number(progress.store_bytes),
             to_js_number(progress.queued_bytes),
-            to_js_number(progress.apply_runs),
-            to_js_number(progress.flush_runs),
-            to_js_number(progress.durable_votes),
+            to_js_number(progress.apply_count),
+            to_js_number(progress.flush_count),
+            to_js_number(progress.durable_hard_state_seq),
             to_js_number(progress.split_count),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.

@@ -56,11 +56,11 @@ pub struct EngineDescriptor {
 }
 
 impl From<(KeyRange, u64)> for EngineDescriptor {
-    fn from((scope, bytes): (KeyRange, u64)) -> EngineDescriptor {
+    fn from((key_range, bytes): (KeyRange, u64)) -> EngineDescriptor {
         EngineDescriptor {
-            start: Uint8Array::new(scope.start),
-            end: Uint8Array::new(scope.end),
-            system: scope.system,
+            start: Uint8Array::new(key_range.start),
+            end: Uint8Array::new(key_range.end),
+            system: key_range.system,
             bytes: to_js_number(bytes),
         }
     }

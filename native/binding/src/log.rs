@@ -31,7 +31,7 @@ impl Engine {
     ) -> Result<i32, ErrorCode> {
         let batch = input_slice(&bytes, start, end)?;
         Ok(match eraft_core::command::verify_batch(batch) {
-            Ok(summary) => summary.commands as i32,
+            Ok(summary) => summary.command_count as i32,
             Err(error) => -i32::from(error.error_code()),
         })
     }
@@ -66,23 +66,23 @@ impl Engine {
             first_revision: to_u64("firstRevision", first_revision)?,
             count,
         };
-        let payload =
+        let payload_bytes =
             (payload_end as usize).checked_sub(start as usize + record::RECORD_HEADER_BYTES);
-        let payload =
-            payload.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
-        let payload = payload.ok_or_else(|| {
+        let payload_bytes =
+            payload_bytes.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
+        let payload_bytes = payload_bytes.ok_or_else(|| {
             bad_request(format!(
                 "invalid record: kind {kind}, range {start}..{payload_end}"
             ))
         })?;
-        let bytes = record::padded_size(payload);
+        let bytes = record::padded_size(payload_bytes);
         let target = output_slice(&mut buffer, start)?;
         let target = target.get_mut(..bytes).ok_or_else(|| {
             bad_request(format!(
                 "the buffer is too small for {bytes} bytes at offset {start}"
             ))
         })?;
-        record::seal_payload(target, payload, &header);
+        record::seal_payload(target, payload_bytes, &header);
         Ok(start + bytes as u32)
     }
 

@@ -44,15 +44,15 @@ impl From<SnapshotInfo> for EngineSnapshot {
             id: info.id.iter().map(|byte| format!("{byte:02x}")).collect(),
             index: to_js_number(info.index),
             term: to_js_number(info.term),
-            chunks: info.parts,
+            chunks: info.part_count,
             bytes: to_js_number(info.bytes),
             time: to_js_number(info.time),
             next_revision: to_js_number(info.next_revision),
             conf_index: to_js_number(info.conf_index),
             conf: Uint8Array::new(info.conf),
-            start: Uint8Array::new(info.scope.start),
-            end: Uint8Array::new(info.scope.end),
-            system: info.scope.system,
+            start: Uint8Array::new(info.key_range.start),
+            end: Uint8Array::new(info.key_range.end),
+            system: info.key_range.system,
         }
     }
 }
@@ -143,15 +143,15 @@ impl Engine {
         bytes: f64,
         tag: u32,
     ) -> Result<(), ErrorCode> {
-        let announced = Announcement {
+        let announcement = Announcement {
             index: to_u64("index", index)?,
             term: to_u64("term", term)?,
             id: parse_snapshot_id(&id)?,
-            parts: chunks,
+            part_count: chunks,
             bytes: to_u64("bytes", bytes)?,
         };
         self.handle
-            .receive_snapshot(group, announced, tag)
+            .receive_snapshot(group, announcement, tag)
             .map_err(to_js_error)
     }
 

@@ -6,10 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// Runs `work`, and returns the panic message as an error if it panics. The caller must not reuse
 /// any state that `work` may have left inconsistent.
 pub(crate) fn catch_panic<R>(work: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| text(&*payload))
+    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| panic_message(&*payload))
 }
 
-fn text(payload: &(dyn Any + Send)) -> String {
+fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| payload.downcast_ref::<&str>().copied())
         .unwrap_or("panic without a message")

@@ -184,7 +184,7 @@ impl<'a> RecordView<'a> {
 /// Parses the record at the start of `bytes` and verifies its checksum. Ignores any bytes after the
 /// record.
 pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
-    let view = delimit(bytes)?;
+    let view = split_first_record(bytes)?;
     let computed = crc32c::crc32c(&view.bytes[4..]);
     if computed != view.checksum() {
         return Err(RecordError::Checksum {
@@ -198,7 +198,7 @@ pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
 /// Like `parse`, but skips the checksum. Use it only for bytes that this process has already sealed
 /// or verified.
 pub fn parse_trusted(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
-    check_version_and_reserved(delimit(bytes)?)
+    check_version_and_reserved(split_first_record(bytes)?)
 }
 
 /// Iterates over the records in `bytes`, verifying each with `parse`. Stops after the first error.
@@ -243,7 +243,7 @@ impl<'a> Iterator for Records<'a> {
 impl FusedIterator for Records<'_> {}
 
 /// Finds the end of the first record. Validates only its length.
-fn delimit(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
+fn split_first_record(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     if bytes.len() < RECORD_HEADER_BYTES {
         return Err(RecordError::Truncated { bytes: bytes.len() });
     }

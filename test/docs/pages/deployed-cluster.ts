@@ -61,7 +61,7 @@ export async function testDeployedCluster(
 ): Promise<BackgroundProcess[]> {
   const [first] = deployed;
   assert.ok(first && deployed.length === 3);
-  const nodes = await Promise.all(deployed.map(startNode));
+  const processes = await Promise.all(deployed.map(startNode));
   await Promise.all(deployed.map(waitUntilHealthy));
   await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${ROOT_AUTH_FLAGS}`);
   const curl = 'curl --cacert eraft-certs/ca.crt';
@@ -70,12 +70,12 @@ export async function testDeployedCluster(
     await operator.run(`! ${curl} https://${name}:2460/v1/kv/greeting`, /401/);
     await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
   }
-  await nodes[0]?.stop();
-  await nodes[0]?.waitForOutput(/"event":"stopped"/);
+  await processes[0]?.stop();
+  await processes[0]?.waitForOutput(/"event":"stopped"/);
   for (const command of first.probes) await first.machine.run(`! ${command}`);
-  nodes[0] = await startNode(first);
-  await nodes[0].waitForOutput(/"event":"serving".*"isNew":false/);
+  processes[0] = await startNode(first);
+  await processes[0].waitForOutput(/"event":"serving".*"isNew":false/);
   await waitUntilHealthy(first);
   await operator.retryUntil(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
-  return nodes;
+  return processes;
 }

@@ -23,35 +23,35 @@ export const IMAGE = { variables: instructionArgs('ENV'), entrypoint: execFormAr
 
 export async function testDocker(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { services, secrets } = parse(readText('deploy/docker/compose.yaml'), { merge: true });
-  const names = Object.keys(services);
-  const hostsEntries = names.map((name, i) => `10.0.0.${11 + i} ${name}`);
+  const serviceNames = Object.keys(services);
+  const hostsEntries = serviceNames.map((name, i) => `10.0.0.${11 + i} ${name}`);
   const operator = await addDeployMachine(sandbox, 'docker', 19, hostsEntries);
   await operator.run(
     `! env ${shellQuote([...IMAGE.variables, ...IMAGE.entrypoint, ...execFormArgs('CMD')])}`,
     /--insecure.*ERAFT_CONFIG/s,
   );
   await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(takeSnippet).join(' && '));
-  const hosts: DeployedNode[] = [];
-  for (const [i, name] of names.entries()) {
-    const { environment, command, secrets: mounted } = services[name];
+  const deployed: DeployedNode[] = [];
+  for (const [i, name] of serviceNames.entries()) {
+    const { environment, command, secrets: mountedSecrets } = services[name];
     const machine = await addDeployMachine(sandbox, 'docker', 11 + i, hostsEntries);
-    for (const { source, target } of mounted)
+    for (const { source, target } of mountedSecrets)
       await machine.run(`install -D ${secrets[source].file} /run/secrets/${target}`);
     await machine.run(
       `export ${shellQuote([...IMAGE.variables, ...Object.entries(environment).map((pair) => pair.join('='))])}`,
     );
-    hosts.push({
+    deployed.push({
       machine,
       name,
       command: shellQuote([...IMAGE.entrypoint, ...command]),
       probes: [shellQuote(execFormArgs('HEALTHCHECK .* CMD'))],
     });
   }
-  const nodes = await testDeployedCluster(operator, hosts);
-  assert.ok(hosts[0]);
-  const { machine } = hosts[0];
+  const processes = await testDeployedCluster(operator, deployed);
+  assert.ok(deployed[0]);
+  const { machine } = deployed[0];
   await machine.run(takeSnippet('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
   // Emulate a client on the Docker host: 127.0.0.1 reaches one node, and the other nodes' names do not resolve.
   await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${ROOT_AUTH_FLAGS}'`);
-  await stopAll(nodes);
+  await stopAll(processes);
 }

@@ -63,13 +63,13 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
     await installMounts(machine, ConfigMap.data, secretFiles);
     deployed.push(await setUpPod(machine, pod, `10.0.0.${21 + i}`));
   }
-  const nodes = await testDeployedCluster(operator, deployed);
+  const processes = await testDeployedCluster(operator, deployed);
   const [first, , third] = deployed;
   assert.ok(first && third);
   const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
   await first.machine.run(takePodCommand('-- eraft status'), /leader/);
 
-  await nodes[2]?.stop('KILL');
+  await processes[2]?.stop('KILL');
   await third.machine.run(`rm -r ${mountPathOf('data')}`);
   await operator.run(takeSnippet('cert node 4'));
   await installMounts(third.machine, { 'eraft-3.toml': takeSnippet('join =') }, 'eraft-certs/node-4.*');
@@ -79,8 +79,8 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
 
   // The replacement node is a voter. Without a quorum it fails its readiness probe, but still passes its liveness
   // probe.
-  await nodes[0]?.stop();
+  await processes[0]?.stop();
   await third.machine.retryUntil(`eraft get greeting --token-file ${mountPathOf('secrets')}/root.token`, /^hello/);
-  await nodes[1]?.stop('KILL');
+  await processes[1]?.stop('KILL');
   await third.machine.retryUntil(`${third.probes[0]} && ! ${third.probes[1]}`, /503/);
 }

@@ -61,9 +61,9 @@ async function checkQueries(machine: Machine): Promise<void> {
     const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
     for (const { expr } of targets) await waitForData(machine, isUnderLoad ? `${expr} > 0` : expr);
   }
-  for (const { query: text } of templating.list.slice(1)) {
-    const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(text) ?? [];
-    assert.ok((await query(machine, series))[0]?.metric[label], text);
+  for (const { query: variableQuery } of templating.list.slice(1)) {
+    const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(variableQuery) ?? [];
+    assert.ok((await query(machine, series))[0]?.metric[label], variableQuery);
   }
   // An alert rule that refers to a missing series would never fire.
   for (const { expr } of RULES)
@@ -86,13 +86,13 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
 
   const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
   await machine.retryUntil(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
-  const text = await machine.run(
+  const metricsText = await machine.run(
     `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
   );
   await machine.run('promtool check metrics < metrics', /^$/);
   for (const page of ['monitoring', 'operations', 'encryption', 'configuration']) {
     for (const [name] of readText(`docs/${page}.md`).matchAll(/(?<=`)eraft_\w+(?=`)/g))
-      assert.ok(text.includes(`# TYPE ${name} `), name);
+      assert.ok(metricsText.includes(`# TYPE ${name} `), name);
   }
   await checkQueries(machine);
   await waitForAlerts(machine, []);

@@ -27,7 +27,7 @@ export async function testSystemd(sandbox: Sandbox, takeSnippet: TakeSnippet): P
     await machine.run(`sed -i 's/^id = 1/id = ${id}/; s/1:2460/${id}:2460/' /etc/eraft/eraft.toml`);
     deployed.push({ machine, name: `10.0.0.${id}`, command, probes: [] });
   }
-  const nodes = await testDeployedCluster(operator, deployed);
+  const processes = await testDeployedCluster(operator, deployed);
   await operator.run(`${takeSnippet('export')} && ${takeSnippet('user add')}`);
-  await stopAll(nodes);
+  await stopAll(processes);
 }

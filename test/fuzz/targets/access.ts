@@ -8,11 +8,11 @@ import { decodeUsersRequest, NO_RIGHTS, prefixToBytes, type UsersRequest } from 
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, hasErrorCode, type Target } from '../decoder.js';
-import { ID, jsonInTable, jsonOf, textOf, UID } from './helpers.js';
+import { HEX_ID, jsonInTable, jsonOf, textOf, UID } from './helpers.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
-const TABLE: UserTable = {
-  users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: ID + ID, createdAt: 1, expiresAt: 9 }] }],
+const USER_TABLE: UserTable = {
+  users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: HEX_ID + HEX_ID, createdAt: 1, expiresAt: 9 }] }],
   changes: [],
 };
 const REQUEST_BASE = { name: 'ann', change: UID };
@@ -24,13 +24,13 @@ export const ACCESS: Target = {
       { ...REQUEST_BASE, type: 'update', rights: RIGHTS },
       { ...REQUEST_BASE, type: 'add', name: 'bob', rights: {} },
       { ...REQUEST_BASE, type: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
-      { ...REQUEST_BASE, type: 'revoke', id: ID.slice(0, 12) },
+      { ...REQUEST_BASE, type: 'revoke', id: HEX_ID.slice(0, 12) },
     ),
     encode: jsonOf,
     // A user table that cannot be decoded again would lock out all users.
     check(request) {
       try {
-        const table = 'change' in request ? applyUserChange(TABLE, request, 2) : TABLE;
+        const table = 'change' in request ? applyUserChange(USER_TABLE, request, 2) : USER_TABLE;
         assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
       } catch (error) {
         if (!hasErrorCode('ERAFT_BAD_REQUEST')(error)) throw error;
@@ -38,7 +38,7 @@ export const ACCESS: Target = {
     },
   }),
   'user-table': decoder({
-    samples: [jsonOf(TABLE)],
+    samples: [jsonOf(USER_TABLE)],
     decode: decodeUserTable,
     isExpectedError: () => false,
     // A token with an expiry time of NaN would never expire.

@@ -41,30 +41,30 @@ import {
   encodeLockRequests,
 } from '../../../ts/proto/txn.js';
 import { decoder, type Target } from '../decoder.js';
-import { A, clientFrame, ID, jsonInTable, jsonOf, M, UID, Z } from './helpers.js';
+import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, UID } from './helpers.js';
 
-const RANGE = { first: A, end: Z, keysOnly: true, pageBytes: 100 };
+const RANGE = { first: KEY_A, end: KEY_Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
-const WATCH = { ...RANGE, cluster: ID, group: 1, position: 5, nextUnsentKey: M, kinds: 6, longPoll: true };
+const WATCH = { ...RANGE, cluster: HEX_ID, group: 1, position: 5, nextUnsentKey: KEY_M, kinds: 6, longPoll: true };
 const WRITES = [
   encodeRegisterFrame(Buffer.alloc(8, 7)),
   encodeSingleCommand(1, COMMAND.delete, 'key'),
   encodeSystemWrite([{ put: 'a', value: 'b' }, { increment: 'n' }], 'c'),
 ];
-const LIST = encodeMembersRequest({ type: 'list' });
+const LIST_MEMBERS = encodeMembersRequest({ type: 'list' });
 
-function readFrame(keys: readonly Uint8Array[]): Buffer {
-  const scratch = new ReadKeyBuffer();
-  for (const key of keys) scratch.add(key);
-  return scratch.encodeFrame(1, 1, 5).fill(FRAME.read, 0, 1);
+function encodeReadFrame(keys: readonly Uint8Array[]): Buffer {
+  const keyBuffer = new ReadKeyBuffer();
+  for (const key of keys) keyBuffer.add(key);
+  return keyBuffer.encodeFrame(1, 1, 5).fill(FRAME.read, 0, 1);
 }
 
 export const CLIENT_FRAMES: Target = {
   'frame-permissions': decoder({
     samples: [
       ...WRITES,
-      LIST,
-      readFrame([A, M]),
+      LIST_MEMBERS,
+      encodeReadFrame([KEY_A, KEY_M]),
       encodeScanRequest(SCAN),
       encodeChangeRequest(WATCH),
       encodeSystemScan('a', 'b', 1),
@@ -83,11 +83,11 @@ export const CLIENT_FRAMES: Target = {
       return [table.u64Halves(3), table.string(5, 64), count > 0 && [readU64(body, start), readI64(body, start)]];
     },
   }),
-  hello: clientFrame(decodeHello, encodeHello, {
+  hello: clientFrameDecoder(decodeHello, encodeHello, {
     versionMin: 1,
     versionMax: 2,
     features: 1n,
-    cluster: ID,
+    cluster: HEX_ID,
     client: 'name',
   }),
   commands: decoder({
@@ -101,21 +101,29 @@ export const CLIENT_FRAMES: Target = {
   },
   'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => true)], decode: decodeLockRequests },
   'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
-  'read-summary': { samples: [frameBody(readFrame([A]))], decode: decodeReadSummary },
-  'read-keys': clientFrame(decodeReadKeys, readFrame, [A, M, Buffer.from(ID)]),
-  'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
-  'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
-  'close-read-snapshot': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
-  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, {
+  'read-summary': { samples: [frameBody(encodeReadFrame([KEY_A]))], decode: decodeReadSummary },
+  'read-keys': clientFrameDecoder(decodeReadKeys, encodeReadFrame, [KEY_A, KEY_M, Buffer.from(HEX_ID)]),
+  'scan-request': clientFrameDecoder(decodeScanRequest, encodeScanRequest, SCAN),
+  'change-request': clientFrameDecoder((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
+  'close-read-snapshot': clientFrameDecoder(
+    decodeCloseReadSnapshot,
+    (snapshotId) => encodeCloseReadSnapshot(snapshotId, 1, 1),
+    7,
+  ),
+  'backup-request': clientFrameDecoder(decodeBackupRequest, encodeBackupRequest, {
     backupId: 1,
     node: 2,
     chunkIndex: 3,
     crossShardSnapshotId: 4,
   }),
-  'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
-  'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), allowsUnsafeNumbers: true },
+  'compact-request': clientFrameDecoder(decodeCompactRequest, encodeCompactRequest, 7),
+  'json-frame': {
+    samples: [frameBody(LIST_MEMBERS)],
+    decode: (body) => decodeJson(body, 64),
+    allowsUnsafeNumbers: true,
+  },
   // The request for a cross-shard snapshot (a consistent cut across shards).
-  'cut-request': {
+  'cross-shard-snapshot-request': {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,
       { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true },

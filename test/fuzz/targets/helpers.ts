@@ -5,10 +5,10 @@ import { JsonBody } from '../../../ts/proto/generated/client/json-body.js';
 import { type Decoder, decoder } from '../decoder.js';
 
 /** 32 hex digits, the format of a cluster id. */
-export const ID = '0123456789abcdef'.repeat(2);
+export const HEX_ID = '0123456789abcdef'.repeat(2);
 /** 16 hex digits, the format of a data directory's id. */
-export const UID = ID.slice(16);
-export const [A, M, Z] = [Buffer.from('a'), Buffer.from('m'), Buffer.from('z')];
+export const UID = HEX_ID.slice(16);
+export const [KEY_A, KEY_M, KEY_Z] = [Buffer.from('a'), Buffer.from('m'), Buffer.from('z')];
 export const EMPTY = Buffer.alloc(0);
 
 export const textOf = (input: Buffer): string => input.toString('latin1');
@@ -26,7 +26,7 @@ export function afterHeader(headerBytes: number) {
 }
 
 /** Builds a fuzzable decoder for the body of a client frame from `decode`, its encoder and sample values. */
-export const clientFrame = afterHeader(FRAME_HEADER_BYTES);
+export const clientFrameDecoder = afterHeader(FRAME_HEADER_BYTES);
 
 /** The bytes of a FlatBuffers table up to the start of its only string. */
 const TABLE_PREFIX = (() => {

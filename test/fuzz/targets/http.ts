@@ -11,16 +11,16 @@ import { parseEtagRevision, percentDecode, Query, splitOnce } from '../../../ts/
 import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
-import { A, EMPTY, ID, jsonOf, M, textOf, UID, Z } from './helpers.js';
+import { EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf, UID } from './helpers.js';
 
 /** One shard's part of a watch cursor, the token with which a client resumes a watch. */
-const SHARD_CURSOR = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: EMPTY };
+const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z, nextUnsentKey: EMPTY };
 
 /**
  * The two errors that `decodeCursor` throws on purpose: for a malformed cursor, and for one of a different key range.
  * Any other TypeError or RangeError is a defect.
  */
-const EXPECTED_CURSOR_ERRORS = ['', encodeCursor([{ ...SHARD_CURSOR, end: M }])].map((cursor) => {
+const EXPECTED_CURSOR_ERRORS = ['', encodeCursor([{ ...SHARD_CURSOR, end: KEY_M }])].map((cursor) => {
   try {
     decodeCursor(cursor, SHARD_CURSOR);
   } catch (error) {
@@ -102,8 +102,8 @@ export const HTTP: Target = {
     samples: [
       [SHARD_CURSOR],
       [
-        { ...SHARD_CURSOR, end: M, nextUnsentKey: A },
-        { ...SHARD_CURSOR, group: 3, first: M },
+        { ...SHARD_CURSOR, end: KEY_M, nextUnsentKey: KEY_A },
+        { ...SHARD_CURSOR, group: 3, first: KEY_M },
       ],
     ].map(encodeCursor),
     decode: (text) => decodeCursor(textOf(text), SHARD_CURSOR),
@@ -115,7 +115,7 @@ export const HTTP: Target = {
       const keys = shardCursors.flatMap(({ first, end, nextUnsentKey }) =>
         nextUnsentKey.length > 0 ? [first, end, nextUnsentKey] : [first, end],
       );
-      assert.ok(keys.every((key) => A.compare(key) <= 0 && Z.compare(key) >= 0));
+      assert.ok(keys.every((key) => KEY_A.compare(key) <= 0 && KEY_Z.compare(key) >= 0));
     },
   }),
 };

@@ -6,13 +6,13 @@ import { CLIENT_FRAMES } from './client-frames.js';
 import { HTTP } from './http.js';
 import { PEERS } from './peers.js';
 import { RESP } from './resp.js';
-import { ANSWERS } from './responses.js';
+import { RESPONSES } from './responses.js';
 import { SETTINGS } from './settings.js';
 
 /** The TypeScript fuzz targets, by the name that `npm run test:fuzz` accepts. Each is a set of decoders. */
 export const TARGETS: Readonly<Record<string, Target>> = {
   'client-frames': CLIENT_FRAMES,
-  answers: ANSWERS,
+  answers: RESPONSES,
   peers: PEERS,
   http: HTTP,
   resp: RESP,

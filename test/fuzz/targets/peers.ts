@@ -39,14 +39,14 @@ import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
-import { A, afterHeader, EMPTY, ID, jsonOf, M, UID } from './helpers.js';
+import { afterHeader, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, UID } from './helpers.js';
 
-const peerFrame = afterHeader(PEER_PREFIX_BYTES);
-const payload = afterHeader(0);
+const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
+const payloadDecoder = afterHeader(0);
 const FRAME_BYTES_MAX = 40;
 const TAIL_BYTES = 64;
 const FORWARD = { requestId: 1, deadlineMs: 2 };
-const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunkCount: 6, bytes: 7 };
+const OFFER = { transferId: 1, group: 2, term: 4, index: 5, logTerm: 3, id: HEX_ID, chunkCount: 6, bytes: 7 };
 const MESSAGE_FIELDS = {
   from: 1,
   to: 2,
@@ -74,10 +74,10 @@ const CONTROL_MESSAGES: ControlMessage[] = [
 
 /** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */
 function repairFrames(bytes: Buffer): Buffer {
-  for (let offset = 0, number = 0; offset + PEER_PREFIX_BYTES <= bytes.length; number++) {
+  for (let offset = 0, sequence = 0; offset + PEER_PREFIX_BYTES <= bytes.length; sequence++) {
     const end = offset + PEER_PREFIX_BYTES + bytes.readUInt32LE(offset);
     bytes.writeUInt32LE(crc32(bytes.subarray(offset + PEER_PREFIX_BYTES, end)), offset + 8);
-    stampPeerFrameSequence(bytes.subarray(offset), number);
+    stampPeerFrameSequence(bytes.subarray(offset), sequence);
     offset = end;
   }
   return bytes;
@@ -126,31 +126,31 @@ async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[
   return results;
 }
 
-const writer = new BatchWriter();
+const batchWriter = new BatchWriter();
 
 function encodeBatch({ proposerId, sequence, commands }: Batch): Uint8Array {
-  for (const command of commands) writer.add(command, command.length);
-  return Buffer.from(writer.finish(proposerId, sequence));
+  for (const command of commands) batchWriter.add(command, command.length);
+  return Buffer.from(batchWriter.finish(proposerId, sequence));
 }
 
 export const PEERS: Target = {
   'peer-stream': decoder({
     samples: [
       Buffer.concat([
-        encodeForward(PEER_FRAME.forwardRequest, FORWARD, A),
-        A,
-        encodeJoinFrame(PEER_FRAME.joinRequest, M),
+        encodeForward(PEER_FRAME.forwardRequest, FORWARD, KEY_A),
+        KEY_A,
+        encodeJoinFrame(PEER_FRAME.joinRequest, KEY_M),
       ]),
     ],
     ...streamDecoder(readFrames),
     decode: (input) => readFrames([repairFrames(input)]),
   }),
   'peer-prefix': decoder({
-    samples: [encodeJoinFrame(PEER_FRAME.joinRequest, M)],
+    samples: [encodeJoinFrame(PEER_FRAME.joinRequest, KEY_M)],
     decode: (input) => readPeerPrefix(repairFrames(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
   }),
-  'peer-hello': peerFrame(decodePeerHello, encodePeerHello, {
+  'peer-hello': peerFrameDecoder(decodePeerHello, encodePeerHello, {
     ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, term: 3, frameBytesMax: 4 },
     ...{
       uid: UID,
@@ -163,12 +163,12 @@ export const PEERS: Target = {
     },
     ...{ clientAddress: 'a:1', peerAddress: 'a:2', members: [1, 2], nextId: 3, labels: { zone: 'a' } },
   }),
-  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, {
+  'peer-refusal': peerFrameDecoder(decodePeerRefusal, encodePeerRefusal, {
     code: 'ERAFT_CONFIG',
     subjectNode: 1,
     reason: 'why',
   }),
-  raft: peerFrame(
+  raft: peerFrameDecoder(
     (head) =>
       decodeRaftFrame(head, TAIL_BYTES).map(({ group, message, start, end }) => ({
         group,
@@ -181,15 +181,15 @@ export const PEERS: Target = {
       { group: 2, message: APPEND, recordBytes: TAIL_BYTES },
     ]),
   ),
-  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
-  'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
-  'snapshot-ack': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
+  forward: peerFrameDecoder(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
+  'snapshot-offer': peerFrameDecoder(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
+  'snapshot-ack': peerFrameDecoder(decodeSnapshotAck, encodeSnapshotAck, {
     group: 1,
     transferId: 2,
     nextChunk: 3,
     rejection: 'why',
   }),
-  'snapshot-chunk': peerFrame(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
+  'snapshot-chunk': peerFrameDecoder(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
     group: 1,
     transferId: 2,
     chunkIndex: 3,
@@ -203,25 +203,29 @@ export const PEERS: Target = {
     decode: decodeControlMessages,
     allowsUnsafeNumbers: true,
   },
-  'group-conf': payload(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
+  'group-conf': payloadDecoder(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
     ...initialConf([1]),
     members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
     parent: 2,
   }),
-  'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
+  'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(UID) }),
   'ipc-stream': {
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
     ...streamDecoder(readIpcMessages),
     allowsUnsafeNumbers: true,
   },
   // The last two decoders belong to `ReplicatedStateMachine`: its log entries and its snapshot stream.
-  'engine-batch': {
-    ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, EMPTY, Buffer.from(UID)] }),
+  'state-machine-batch': {
+    ...payloadDecoder(decodeBatch, encodeBatch, {
+      proposerId: 1,
+      sequence: 2,
+      commands: [KEY_A, EMPTY, Buffer.from(UID)],
+    }),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
     allowsUnsafeNumbers: true,
   },
-  'engine-pieces': {
+  'state-machine-snapshot': {
     samples: [bufferOf('\x05\0\0\0first\0\0\0\0\x05\0\0\0third')],
     ...streamDecoder(readSnapshotParts),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),

@@ -30,10 +30,10 @@ import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../
 import { parseClusterStatus } from '../../../ts/proto/status.js';
 import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
-import { A, clientFrame, ID, jsonInTable, jsonOf, M, textOf, UID, Z } from './helpers.js';
+import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, textOf, UID } from './helpers.js';
 
 const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
-const isViolation = (error: unknown): boolean => error instanceof WebSocketProtocolError;
+const isWebSocketProtocolError = (error: unknown): boolean => error instanceof WebSocketProtocolError;
 
 function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
   const results = [];
@@ -44,12 +44,12 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
 const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
 
 /** Builds a page of a watch with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
-function changePage(): Uint8Array {
-  const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
+function buildChangePage(): Uint8Array {
+  const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), KEY_A, KEY_Z]);
   const builder = new Builder(128);
   const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
   builder.finish(
-    ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, M), changes),
+    ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, KEY_M), changes),
   );
   return builder.asUint8Array();
 }
@@ -70,7 +70,7 @@ function readMessages(chunks: readonly Buffer[]): unknown[] {
   return results;
 }
 
-export const ANSWERS: Target = {
+export const RESPONSES: Target = {
   handshake: {
     // The key and the accept value are the example from RFC 6455.
     samples: [
@@ -80,20 +80,20 @@ export const ANSWERS: Target = {
       rejectionBodyBytes(textOf(head)),
       validateUpgradeResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ=='),
     ],
-    isExpectedError: isViolation,
+    isExpectedError: isWebSocketProtocolError,
   },
   'web-socket': {
     samples: ['\x02\x01a\x89\x01p\x80\x7e\0\x02bc\x88\x04\x03\xe8ok', '\x82\x7f\0\0\0\0\0\0\0\x03abc\x81\0'].map(
       bufferOf,
     ),
     ...streamDecoder(readMessages),
-    isExpectedError: isViolation,
+    isExpectedError: isWebSocketProtocolError,
   },
-  welcome: clientFrame(decodeWelcome, encodeWelcome, {
-    ...{ version: 1, features: 1n, cluster: ID, node: 2, server: 'eraft' },
+  welcome: clientFrameDecoder(decodeWelcome, encodeWelcome, {
+    ...{ version: 1, features: 1n, cluster: HEX_ID, node: 2, server: 'eraft' },
     ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
   }),
-  leader: clientFrame(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
+  leader: clientFrameDecoder(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
     id: 1,
     address: 'a:1',
     endpoints: 'a:1,b:2',
@@ -123,7 +123,7 @@ export const ANSWERS: Target = {
       buildResultBatch({
         firstRevision: 4,
         count: 2,
-        results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: A, revision: 1 }, { number: -5 }],
+        results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: KEY_A, revision: 1 }, { number: -5 }],
       }),
     ],
     decode: (body) => readAll(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
@@ -134,12 +134,17 @@ export const ANSWERS: Target = {
   },
   'scan-page': {
     samples: [
-      buildScanPage({ revision: 8, more: true, snapshot: 9, entries: [A, M].map((key) => ({ ...ENTRY, key })) }),
+      buildScanPage({
+        revision: 8,
+        more: true,
+        snapshot: 9,
+        entries: [KEY_A, KEY_M].map((key) => ({ ...ENTRY, key })),
+      }),
     ],
     decode: (body) => entries(decodeScanPage(body).entries),
   },
   'change-page': {
-    samples: [changePage()],
+    samples: [buildChangePage()],
     decode: (body) =>
       readAll(new ChangeReader(body), (c) => {
         assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
@@ -148,21 +153,24 @@ export const ANSWERS: Target = {
   },
   'change-log-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
   'shard-map': {
-    ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
+    ...clientFrameDecoder(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
       version: 3,
       shards: ['', 'm', 'mn'].map((key, i) => ({ start: Buffer.from(key), group: i + 1 })),
     }),
     check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => shardIndexOf(map, start) === i)),
   },
-  'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { node: 1, data: M }),
+  'backup-reply': clientFrameDecoder(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), {
+    node: 1,
+    data: KEY_M,
+  }),
   'compact-reply': {
     ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'done', index: 2 }]),
     allowsUnsafeNumbers: true,
   },
-  'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
+  'status-reply': clientFrameDecoder(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
   status: {
     samples: [
-      jsonOf({ clusterId: ID, leader: 1, nodes: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
+      jsonOf({ clusterId: HEX_ID, leader: 1, nodes: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
     ],
     decode: (json) => parseClusterStatus(json.toString()),
     allowsUnsafeNumbers: true,
@@ -170,7 +178,7 @@ export const ANSWERS: Target = {
   'members-reply': decoder({
     ...jsonInTable(decodeMembersReply, {
       cluster: 'c',
-      bootstrapId: ID,
+      bootstrapId: HEX_ID,
       index: 1,
       nextId: 2,
       voters: 3,

@@ -10,11 +10,11 @@ import { textOf } from './helpers.js';
  * Returns a decoder for one kind of option. Its round trip checks that the output of --print-config can be parsed
  * again.
  */
-function option(kind: OptionType, ...samples: string[]): Decoder {
+function optionDecoder(optionType: OptionType, ...samples: string[]): Decoder {
   return decoder({
     samples,
-    decode: (text) => kind.parse(textOf(text)),
-    encode: kind.format,
+    decode: (text) => optionType.parse(textOf(text)),
+    encode: optionType.format,
     isExpectedError: (error) => error?.constructor === Error,
   });
 }
@@ -33,8 +33,8 @@ export const SETTINGS: Target = {
       assert.ok(endpoints.every((endpoint) => isEndpoint(endpoint) && parseHostPort(endpoint).port > 0)),
     isExpectedError: hasErrorCode('ERAFT_CONFIG'),
   }),
-  'option-integer': option(integer(0), '1000'),
-  'option-bytes': option(bytes(0), '64MiB', '4096'),
-  'option-peers': option(peers, '1=a:1, 2=[::1]:2'),
-  'option-labels': option(labels, 'zone=a,machine=m-1'),
+  'option-integer': optionDecoder(integer(0), '1000'),
+  'option-bytes': optionDecoder(bytes(0), '64MiB', '4096'),
+  'option-peers': optionDecoder(peers, '1=a:1, 2=[::1]:2'),
+  'option-labels': optionDecoder(labels, 'zone=a,machine=m-1'),
 };

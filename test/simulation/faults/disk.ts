@@ -28,12 +28,12 @@ function idsOf(nodes: readonly SimulatedNode[]): string {
 export const slowDisk: Fault = (sim) => {
   const victims = pickVictims(sim);
   if (victims.length === 0) return null;
-  const slowness = sim.prng.pick([5, 20, 100]);
-  for (const victim of victims) victim.diskSlowdown = slowness;
+  const slowdown = sim.prng.pick([5, 20, 100]);
+  for (const victim of victims) victim.diskSlowdown = slowdown;
   sim.schedule(drawFaultDuration(sim), () => {
     for (const victim of victims) victim.diskSlowdown = 1;
   });
-  return `disk latency is multiplied by ${slowness} on nodes ${idsOf(victims)}`;
+  return `disk latency is multiplied by ${slowdown} on nodes ${idsOf(victims)}`;
 };
 
 export const hungDisk: Fault = (sim) => {
@@ -50,10 +50,10 @@ export const hungDisk: Fault = (sim) => {
 function failUpcomingOperation(sim: SimulationContext, fault: DiskFault): string | null {
   const victim = pickRunning(sim);
   if (victim?.storage == null) return null;
-  const n = 1 + sim.prng.below(FAULT_WINDOW_OPERATIONS);
+  const operationNumber = 1 + sim.prng.below(FAULT_WINDOW_OPERATIONS);
   sim.expectFailure(victim, fault);
-  victim.storage.failOperation(n, fault);
-  return `disk operation ${n} from now fails on node ${victim.id}: ${fault}`;
+  victim.storage.failOperation(operationNumber, fault);
+  return `disk operation ${operationNumber} from now fails on node ${victim.id}: ${fault}`;
 }
 
 export const failedWrite: Fault = (sim) => failUpcomingOperation(sim, 'error');

@@ -72,17 +72,17 @@ export const isolate: Fault = (sim) => {
 };
 
 export const partitionInTwo: Fault = (sim) => {
-  const ids = sim.prng.shuffled(sim.cluster.ids);
-  if (ids.length < 2) return null;
-  const side = ids.splice(0, 1 + sim.prng.below(ids.length - 1));
+  const otherSide = sim.prng.shuffled(sim.cluster.ids);
+  if (otherSide.length < 2) return null;
+  const side = otherSide.splice(0, 1 + sim.prng.below(otherSide.length - 1));
   const oneWay = sim.prng.chance(0.3);
   const links = side.flatMap((a) =>
-    ids.flatMap((b) => (oneWay ? [[a, b] as const] : [[a, b] as const, [b, a] as const])),
+    otherSide.flatMap((b) => (oneWay ? [[a, b] as const] : [[a, b] as const, [b, a] as const])),
   );
   const ms = drawFaultDuration(sim);
   partitionFor(sim, links, ms);
   sim.schedule(ms, partitionClients(sim, side));
-  return `nodes ${side} are partitioned from nodes ${ids}${oneWay ? ', one way' : ''}`;
+  return `nodes ${side} are partitioned from nodes ${otherSide}${oneWay ? ', one way' : ''}`;
 };
 
 /** Delays all messages in one direction of a link for a while. */

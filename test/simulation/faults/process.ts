@@ -55,7 +55,7 @@ function compact(node: SimulatedNode): void {
   });
 }
 
-const BUSY_WAIT_MS = 2_000;
+const WAIT_FOR_ACTIVITY_MS = 2_000;
 
 /**
  * Waits for a node to campaign or install a snapshot, which takes several disk operations, and cuts its power in the
@@ -63,7 +63,7 @@ const BUSY_WAIT_MS = 2_000;
  */
 export const crashWhenBusy: Fault = (sim) => {
   const { diskMs } = sim.options;
-  const deadline = sim.now() + BUSY_WAIT_MS;
+  const deadline = sim.now() + WAIT_FOR_ACTIVITY_MS;
   const poll = (): void => {
     const victim = sim.nodes.find(({ running, raft }) => running && isBusy(raft));
     if (victim !== undefined) {

@@ -12,7 +12,7 @@ export class CommitsOwnTerm implements Invariant {
    * For each Raft core, its commit index at the last check and the term that it led then, or 0 if it was not the
    * leader.
    */
-  readonly #commits = new WeakMap<object, { term: number; commit: number }>();
+  readonly #previous = new WeakMap<object, { term: number; commit: number }>();
 
   constructor(context: GroupContext) {
     this.#context = context;
@@ -20,10 +20,10 @@ export class CommitsOwnTerm implements Invariant {
 
   afterEvent({ id, raft }: TrackedReplica): void {
     if (raft === null) return;
-    const previous = this.#commits.get(raft);
+    const previous = this.#previous.get(raft);
     const { role, term, commit } = raft;
     if (previous === undefined) {
-      this.#commits.set(raft, { term: role === 'leader' ? term : 0, commit });
+      this.#previous.set(raft, { term: role === 'leader' ? term : 0, commit });
       return;
     }
     // Only advances within the same leadership count: the commit index at the election came from an earlier leader.

@@ -44,7 +44,7 @@ export class CommittedOnQuorum implements Invariant {
     const { index, term, crc } = entry;
     const { committed } = this.#context;
     const expected = committed[index - 1];
-    if (expected === undefined) this.#checkNew(replica, entry);
+    if (expected === undefined) this.#checkNewlyCommitted(replica, entry);
     else if (expected.term !== term || expected.crc !== crc) {
       const message = `replica ${replica.id} commits entry ${index} of term ${term}, but a different entry of term ${expected.term} was committed there`;
       this.#context.fail('CommittedImmutable', message);
@@ -60,7 +60,7 @@ export class CommittedOnQuorum implements Invariant {
       .some((recent) => recent.voteResult((id) => holders.includes(id)) === 'won');
   }
 
-  #checkNew(replica: TrackedReplica, entry: EntryHeader): void {
+  #checkNewlyCommitted(replica: TrackedReplica, entry: EntryHeader): void {
     const { replicas } = this.#context;
     const { index, term } = entry;
     // A disk that was lost after its acknowledgement still counts. A leader needs the votes of a quorum of intact

@@ -15,10 +15,10 @@ export class IndexOrder implements Invariant {
     this.#context = context;
   }
 
-  afterEvent({ id, driver }: TrackedReplica): void {
-    if (driver === null) return;
-    const { firstIndex, commit, lastIndex } = driver.raft;
-    const { applied, target } = driver.applier;
+  afterEvent({ id, runningReplica }: TrackedReplica): void {
+    if (runningReplica === null) return;
+    const { firstIndex, commit, lastIndex } = runningReplica.raft;
+    const { applied, target } = runningReplica.applier;
     if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
     const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;
     this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);

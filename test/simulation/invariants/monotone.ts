@@ -21,11 +21,11 @@ export class Monotone implements Invariant {
     this.#context = context;
   }
 
-  afterEvent({ id, driver }: TrackedReplica): void {
-    if (driver === null) return;
-    const { raft } = driver;
+  afterEvent({ id, runningReplica }: TrackedReplica): void {
+    if (runningReplica === null) return;
+    const { raft } = runningReplica;
     const { term, commit, firstIndex } = raft;
-    const { applied } = driver.applier;
+    const { applied } = runningReplica.applier;
     const previous = this.#previous.get(raft);
     if (previous === undefined) {
       this.#previous.set(raft, { term, commit, applied, firstIndex });

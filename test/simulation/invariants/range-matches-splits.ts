@@ -16,10 +16,10 @@ export class RangeMatchesSplits implements Invariant {
   }
 
   deepCheck({ id, group, raft, node: { storage } }: TrackedReplica): void {
-    const descriptor = storage?.stateMachine.keyRange(group) ?? null;
-    if (storage === null || descriptor === null || raft?.installing) return;
+    const keyRange = storage?.stateMachine.keyRange(group) ?? null;
+    if (storage === null || keyRange === null || raft?.installing) return;
     const applied = storage.stateMachine.appliedIndex(group);
-    const actual = formatRange({ start: hex(descriptor.start), end: hex(descriptor.end), system: descriptor.system });
+    const actual = formatRange({ start: hex(keyRange.start), end: hex(keyRange.end), system: keyRange.system });
     const expected = formatRange(this.#context.rangeAt(applied));
     if (actual === expected) return;
     this.#context.fail(

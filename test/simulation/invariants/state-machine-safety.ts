@@ -16,9 +16,9 @@ export class StateMachineSafety implements Invariant {
     this.#context = context;
   }
 
-  afterEvent({ id, driver, image }: TrackedReplica): void {
-    if (driver === null) return;
-    const { applier } = driver;
+  afterEvent({ id, runningReplica, image }: TrackedReplica): void {
+    if (runningReplica === null) return;
+    const { applier } = runningReplica;
     const from = this.#checkedIndex.get(applier) ?? 0;
     const to = Math.max(applier.target, applier.applied);
     if (to <= from) return;

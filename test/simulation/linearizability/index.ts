@@ -141,18 +141,24 @@ function explainIllegal(
   const unanalyzed = partitionTasks(tasksOf(history)).find((item) =>
     item.tasks.some((task) => task.op === result.blocked),
   );
-  const withoutHints = partition.tasks.map((task) => ({
+  const tasksWithoutConstraints = partition.tasks.map((task) => ({
     ...task,
     predecessors: new Set<Task>(),
     uniqueValuesSeen: [],
   }));
   let totalSteps = steps;
-  for (const other of [unanalyzed, { ...partition, tasks: withoutHints }]) {
-    if (other === undefined) continue;
-    const otherModel = new Model(other.keys, other.tasks, (_, value) => value, model.hasGlobalRevisions);
-    const otherResult = search(otherModel, other, EXPLAIN_STEPS_MAX);
-    totalSteps += otherResult.steps;
-    if (otherResult.outcome === 'illegal') return searchFailure(other, otherModel, otherResult, history, totalSteps);
+  for (const retryPartition of [unanalyzed, { ...partition, tasks: tasksWithoutConstraints }]) {
+    if (retryPartition === undefined) continue;
+    const retryModel = new Model(
+      retryPartition.keys,
+      retryPartition.tasks,
+      (_, value) => value,
+      model.hasGlobalRevisions,
+    );
+    const retryResult = search(retryModel, retryPartition, EXPLAIN_STEPS_MAX);
+    totalSteps += retryResult.steps;
+    if (retryResult.outcome === 'illegal')
+      return searchFailure(retryPartition, retryModel, retryResult, history, totalSteps);
   }
   return searchFailure(partition, model, result, history, totalSteps);
 }

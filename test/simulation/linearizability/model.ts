@@ -53,7 +53,7 @@ export class Model {
   readonly #keys: readonly string[];
   readonly #keyIndexes: ReadonlyMap<string, number>;
   readonly #internedEntries = new Map<string, ModelEntry>();
-  readonly #ranges = new Map<Input, readonly number[]>();
+  readonly #keyIndexesByRange = new Map<Input, readonly number[]>();
   readonly #observedRevisions = new Map<number, ObservedRevision[]>();
   readonly #canonicalize: (key: string, value: string) => string;
   readonly #uniqueValueIds = new Map<string, number>();
@@ -165,7 +165,7 @@ export class Model {
         states.push(this.#applyOverlay(state, overlay, revision, revision));
     }
     const withUnobservedRevision = this.#applyOverlay(state, overlay, 0, state.lastRevision);
-    if (task.output !== null || !isSame(state, withUnobservedRevision)) states.push(withUnobservedRevision);
+    if (task.output !== null || !haveSameEntries(state, withUnobservedRevision)) states.push(withUnobservedRevision);
     return states;
   }
 
@@ -188,8 +188,8 @@ export class Model {
   }
 
   #internEntry(keyIndex: number, value: string, revision: number): ModelEntry {
-    const text = `${keyIndex}/${revision}/${value}`;
-    let entry = this.#internedEntries.get(text);
+    const internKey = `${keyIndex}/${revision}/${value}`;
+    let entry = this.#internedEntries.get(internKey);
     if (entry === undefined) {
       const canonical = this.#canonicalize(this.#keys[keyIndex] ?? '', value);
       const uniqueValueId = this.#uniqueValueIds.get(`${keyIndex}/${value}`) ?? -1;
@@ -201,7 +201,7 @@ export class Model {
         uniqueValueId,
       };
       entry = canonical === value ? created : this.#internEntry(keyIndex, canonical, revision);
-      this.#internedEntries.set(text, entry);
+      this.#internedEntries.set(internKey, entry);
     }
     return entry;
   }
@@ -221,7 +221,7 @@ export class Model {
       if (before + Buffer.byteLength(input.value) !== output.length) return null;
     }
     const overlay: Overlay = new Map();
-    if (input.op === 'transact' && input.when.some((item) => !holds(this.entryAt(state, item.key), item))) {
+    if (input.op === 'transact' && input.when.some((item) => !conditionHolds(this.entryAt(state, item.key), item))) {
       return output === null ? overlay : null;
     }
     for (const change of changesOf(input)) {
@@ -249,25 +249,25 @@ export class Model {
   }
 
   #deletedRange(state: State, input: RangeInput, output: Output | null): Overlay | null {
-    const present = this.#presentIn(state, input);
+    const present = this.#existingKeysIn(state, input);
     const deleted = present.slice(0, input.limit ?? present.length);
     if (output?.count !== undefined && output.count !== deleted.length) return null;
     return new Map(deleted.map((keyIndex) => [keyIndex, null]));
   }
 
   /** Returns the indexes of the existing keys in a range, in the requested order. */
-  #presentIn(state: State, input: RangeInput): number[] {
-    let places = this.#ranges.get(input);
-    if (places === undefined) {
+  #existingKeysIn(state: State, input: RangeInput): number[] {
+    let keyIndexes = this.#keyIndexesByRange.get(input);
+    if (keyIndexes === undefined) {
       const within = keysWithin(input, this.#keys).map((key) => this.#indexOf(key));
-      places = input.reverse === true ? within.reverse() : within;
-      this.#ranges.set(input, places);
+      keyIndexes = input.reverse === true ? within.reverse() : within;
+      this.#keyIndexesByRange.set(input, keyIndexes);
     }
-    return places.filter((keyIndex) => (state.entries[keyIndex] ?? null) !== null);
+    return keyIndexes.filter((keyIndex) => (state.entries[keyIndex] ?? null) !== null);
   }
 
   #matchesScan(state: State, input: RangeInput, output: Output): boolean {
-    const present = this.#presentIn(state, input);
+    const present = this.#existingKeysIn(state, input);
     const returned = output.entries ?? [];
     const limit = input.limit ?? present.length;
     if (output.more === true) {
@@ -281,10 +281,12 @@ export class Model {
   }
 
   #matchesFailedConditions(state: State, when: readonly Condition[], failed: NonNullable<Output['failed']>): boolean {
-    const found = [...when.entries()].filter(([, item]) => !holds(this.entryAt(state, item.key), item));
-    if (found.length === 0 || found.length !== failed.length) return false;
-    return found.every(([index, { key }], at) => {
-      const reported = failed[at];
+    const actualFailures = [...when.entries()].filter(
+      ([, item]) => !conditionHolds(this.entryAt(state, item.key), item),
+    );
+    if (actualFailures.length === 0 || actualFailures.length !== failed.length) return false;
+    return actualFailures.every(([index, { key }], position) => {
+      const reported = failed[position];
       return reported?.index === index && matchesObserved(this.entryAt(state, key), reported.current);
     });
   }
@@ -292,7 +294,8 @@ export class Model {
   /** The size limits of appends and range deletions are not modelled, so their rejection is always accepted. */
   #mayReject(state: State, input: Input): boolean {
     if (input.op === 'deleteRange') return true;
-    if (input.op === 'transact' && input.when.some((item) => !holds(this.entryAt(state, item.key), item))) return false;
+    if (input.op === 'transact' && input.when.some((item) => !conditionHolds(this.entryAt(state, item.key), item)))
+      return false;
     const changes = changesOf(input);
     if (changes.some((change) => 'append' in change)) return true;
     const overlay: Overlay = new Map();
@@ -300,7 +303,7 @@ export class Model {
   }
 }
 
-function isSame(a: State, b: State): boolean {
+function haveSameEntries(a: State, b: State): boolean {
   return a.entries.every((entry, keyIndex) => entry === b.entries[keyIndex]);
 }
 
@@ -312,7 +315,7 @@ function matchesObserved(entry: ModelEntry | null, observed: ObservedEntry | nul
   return observed.revision === undefined || observed.revision === entry.revision;
 }
 
-function holds(entry: ModelEntry | null, condition: Condition): boolean {
+function conditionHolds(entry: ModelEntry | null, condition: Condition): boolean {
   if ('exists' in condition) return condition.exists === (entry !== null);
   if ('value' in condition) return entry?.value === condition.value;
   return condition.revision === 0 ? entry === null : entry?.revision === condition.revision;

@@ -65,7 +65,7 @@ class RevisionCheck {
   readonly #tasks: readonly Task[];
   readonly #keys: readonly string[];
   readonly #timelines: Timelines;
-  readonly #sessions: boolean;
+  readonly #checksClientOrder: boolean;
   /**
    * For each operation, the highest revision that was returned before its call: to any client, and to its own client.
    */
@@ -73,14 +73,14 @@ class RevisionCheck {
   readonly #clientFloors = new Map<Operation, RevisionFloor>();
   /** The completed write that reported each revision. */
   readonly #writeByRevision = new Map<number, Operation>();
-  readonly #valueAt = new Map<string, { readonly value: string; readonly op: Operation }>();
+  readonly #valueByRevisionAndKey = new Map<string, { readonly value: string; readonly op: Operation }>();
 
   constructor(history: History, tasks: readonly Task[], keys: readonly string[], options: RevisionOptions) {
     this.#history = history;
     this.#tasks = tasks;
     this.#keys = keys;
     this.#timelines = new Timelines(tasks, keys);
-    this.#sessions = options.sessions;
+    this.#checksClientOrder = options.sessions;
   }
 
   run(): RevisionViolation | null {
@@ -93,7 +93,7 @@ class RevisionCheck {
     const calls = this.#history.toSorted((a, b) => a.call - b.call);
     const returns = this.#history.filter((op) => outputOf(op) !== null).sort((a, b) => a.return - b.return);
     let floor = NO_FLOOR;
-    const clients = new Map<number, RevisionFloor>();
+    const floorByClient = new Map<number, RevisionFloor>();
     let returnIndex = 0;
     for (const op of calls) {
       for (
@@ -103,10 +103,11 @@ class RevisionCheck {
       ) {
         const candidate = { revision: maxRevisionOf(next), source: next };
         if (candidate.revision > floor.revision) floor = candidate;
-        if (candidate.revision > (clients.get(next.client) ?? NO_FLOOR).revision) clients.set(next.client, candidate);
+        if (candidate.revision > (floorByClient.get(next.client) ?? NO_FLOOR).revision)
+          floorByClient.set(next.client, candidate);
       }
       this.#globalFloors.set(op, floor);
-      this.#clientFloors.set(op, clients.get(op.client) ?? NO_FLOOR);
+      this.#clientFloors.set(op, floorByClient.get(op.client) ?? NO_FLOOR);
     }
   }
 
@@ -150,8 +151,8 @@ class RevisionCheck {
     const write = revision === undefined ? undefined : timeline.writeAt(revision);
     if (write !== undefined) {
       if (write.task.op.call > op.return) return writtenLater(write);
-      const fits = write.result === 'an entry' && (value === undefined || write.canProduce(value));
-      return fits ? null : `revision ${write.revision} belongs to ${describe(write.task.op)}`;
+      const matchesWrite = write.result === 'an entry' && (value === undefined || write.canProduce(value));
+      return matchesWrite ? null : `revision ${write.revision} belongs to ${describe(write.task.op)}`;
     }
     const writer = this.#writeByRevision.get(revision ?? 0);
     if (writer !== undefined) return `revision ${revision} belongs to ${describe(writer)}`;
@@ -176,8 +177,8 @@ class RevisionCheck {
   #checkValueIsConsistent(op: Operation, key: string, observed: ObservedEntry): string | null {
     if (observed.revision === undefined || observed.value === undefined) return null;
     const mapKey = `${observed.revision} ${key}`;
-    const first = this.#valueAt.get(mapKey);
-    if (first === undefined) this.#valueAt.set(mapKey, { value: observed.value, op });
+    const first = this.#valueByRevisionAndKey.get(mapKey);
+    if (first === undefined) this.#valueByRevisionAndKey.set(mapKey, { value: observed.value, op });
     if (first === undefined || first.value === observed.value) return null;
     return `${key} had a different value at revision ${observed.revision} in: ${describe(first.op)}`;
   }
@@ -190,7 +191,7 @@ class RevisionCheck {
    */
   #checkPointInTime(op: Operation): string | null {
     let { from, to, reason } = this.#allowedInterval(op);
-    let end: { readonly key: string; readonly by: KeyWrite } | undefined;
+    let overwrite: { readonly key: string; readonly by: KeyWrite } | undefined;
     const ambiguous: {
       readonly key: string;
       readonly observed: ObservedEntry | null;
@@ -199,32 +200,32 @@ class RevisionCheck {
     for (const { key, observed } of this.#observedKeys(op)) {
       const intervals = intervalsOf(this.#timelines.of(key), observed, op);
       if (intervals === null) continue;
-      const [only, ...others] = intervals;
-      if (only === undefined) return `${key} never had ${describeObserved(observed)}`;
+      const [firstInterval, ...others] = intervals;
+      if (firstInterval === undefined) return `${key} never had ${describeObserved(observed)}`;
       if (others.length > 0) {
         ambiguous.push({ key, observed, intervals });
         continue;
       }
-      if (only.from > from) {
-        from = only.from;
-        reason = () => `it observed ${key} at revision ${only.from} or later`;
+      if (firstInterval.from > from) {
+        from = firstInterval.from;
+        reason = () => `it observed ${key} at revision ${firstInterval.from} or later`;
       }
-      if (only.to >= to) continue;
-      to = only.to;
-      end = only.endedBy === undefined ? undefined : { key, by: only.endedBy };
+      if (firstInterval.to >= to) continue;
+      to = firstInterval.to;
+      overwrite = firstInterval.endedBy === undefined ? undefined : { key, by: firstInterval.endedBy };
     }
     if (from > to) {
-      if (end === undefined) return `${reason()}, and it cannot reflect a revision after ${to}`;
-      return `${reason()}, and ${describeOverwrite(end.key, end.by)}`;
+      if (overwrite === undefined) return `${reason()}, and it cannot reflect a revision after ${to}`;
+      return `${reason()}, and ${describeOverwrite(overwrite.key, overwrite.by)}`;
     }
     const conflicting = ambiguous.find(
       ({ intervals }) => !intervals.some((interval) => interval.from <= to && interval.to >= from),
     );
     if (conflicting === undefined) return null;
-    const by = conflicting.intervals.findLast((interval) => interval.to < from)?.endedBy;
-    if (by === undefined)
+    const overwriter = conflicting.intervals.findLast((interval) => interval.to < from)?.endedBy;
+    if (overwriter === undefined)
       return `${reason()}, and ${conflicting.key} did not have ${describeObserved(conflicting.observed)} from then on`;
-    return `${reason()}, and ${describeOverwrite(conflicting.key, by)}`;
+    return `${reason()}, and ${describeOverwrite(conflicting.key, overwriter)}`;
   }
 
   /** Returns the log prefixes that the operation may have observed, regardless of the values in its result. */
@@ -235,9 +236,11 @@ class RevisionCheck {
       const before = output.revision - 1;
       return { from: before, to: before, reason: () => 'it must observe the state directly before its own revision' };
     }
-    const floors =
-      isStale(input) && !this.#sessions ? NO_FLOOR : (isStale(input) ? this.#clientFloors : this.#globalFloors).get(op);
-    const { revision, source } = floors ?? NO_FLOOR;
+    const floor =
+      isStale(input) && !this.#checksClientOrder
+        ? NO_FLOOR
+        : (isStale(input) ? this.#clientFloors : this.#globalFloors).get(op);
+    const { revision, source } = floor ?? NO_FLOOR;
     const minRevision = input.op === 'get' || input.op === 'scan' ? (input.minRevision ?? 0) : 0;
     const to = Number.POSITIVE_INFINITY;
     if (minRevision > revision)
@@ -253,15 +256,15 @@ class RevisionCheck {
     if (input.op !== 'scan') return;
     const output = outputOf(op);
     const entries = output?.entries ?? [];
-    const found = new Set(entries.map((observed) => observed?.key));
+    const returnedKeys = new Set(entries.map((observed) => observed?.key));
     const endsEarly = output?.more === true || entries.length >= (input.limit ?? Number.POSITIVE_INFINITY);
-    let passed = keysWithin(input, this.#keys);
+    let coveredKeys = keysWithin(input, this.#keys);
     const last = entries.at(-1)?.key;
     if (endsEarly) {
-      const index = last === undefined ? 0 : passed.indexOf(last);
-      passed = input.reverse === true ? passed.slice(index) : passed.slice(0, index + 1);
+      const index = last === undefined ? 0 : coveredKeys.indexOf(last);
+      coveredKeys = input.reverse === true ? coveredKeys.slice(index) : coveredKeys.slice(0, index + 1);
     }
-    for (const key of passed) if (!found.has(key)) yield { key, observed: null };
+    for (const key of coveredKeys) if (!returnedKeys.has(key)) yield { key, observed: null };
   }
 }
 

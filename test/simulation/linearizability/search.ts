@@ -96,10 +96,10 @@ class Search {
   readonly #model: Model;
   readonly #tasks: readonly Task[];
   readonly #bounds: Bounds;
-  readonly #list: EventList;
+  readonly #events: EventList;
   /** The tasks with a known revision, in revision order. */
   readonly #byRevision: readonly number[];
-  readonly #rankOf: ReadonlyMap<number, number>;
+  readonly #revisionRankOf: ReadonlyMap<number, number>;
   /** Maps an unknown write to the identical one that was called most recently before it. */
   readonly #previousTwin: ReadonlyMap<number, number>;
   /** For each task, the tasks that must precede it in addition to the real-time order. */
@@ -118,23 +118,23 @@ class Search {
   readonly #order: number[] = [];
   readonly #frames: Frame[] = [];
   /** The position in `#byRevision` of the next write to take. */
-  #rank = 0;
+  #nextRevisionRank = 0;
   #steps = 0;
   #wasTruncated = false;
   #requiredTaken = 0;
   readonly #requiredTotal: number;
   #best: Omit<SearchResult, 'outcome' | 'steps'> = { prefix: [], blocked: null, candidates: [], states: [] };
-  #bestCount = -1;
+  #bestRequiredTaken = -1;
 
   constructor(model: Model, keys: readonly string[], tasks: readonly Task[], bounds: Bounds) {
     this.#model = model;
     this.#tasks = tasks;
     this.#bounds = bounds;
-    this.#list = new EventList(tasks);
+    this.#events = new EventList(tasks);
     this.#byRevision = [...tasks.keys()]
       .filter((taskIndex) => model.hasGlobalRevisions && this.#revisionOf(taskIndex) > 0)
       .sort((a, b) => this.#revisionOf(a) - this.#revisionOf(b));
-    this.#rankOf = new Map(this.#byRevision.map((taskIndex, rank) => [taskIndex, rank]));
+    this.#revisionRankOf = new Map(this.#byRevision.map((taskIndex, rank) => [taskIndex, rank]));
     this.#previousTwin = findTwins(tasks);
     const indexOf = new Map(tasks.map((task, taskIndex) => [task, taskIndex]));
     this.#predecessors = tasks.map((task) => [...task.predecessors].flatMap((item) => indexOf.get(item) ?? []));
@@ -200,7 +200,7 @@ class Search {
    */
   #enter(state: State, pendingWrites: readonly number[]): boolean {
     const forced: number[] = [];
-    for (let taskIndex = this.#list.firstCall(); taskIndex >= 0; taskIndex = this.#list.callAfter(taskIndex)) {
+    for (let taskIndex = this.#events.firstCall(); taskIndex >= 0; taskIndex = this.#events.callAfter(taskIndex)) {
       const task = this.#task(taskIndex);
       if (!task.isReadOnly) continue;
       this.#steps++;
@@ -209,7 +209,7 @@ class Search {
       forced.push(taskIndex);
     }
     if (this.#requiredTaken === this.#requiredTotal) return true;
-    const window = this.#list.window();
+    const window = this.#events.window();
     const unusedWrites = pendingWrites.filter(
       (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
@@ -223,7 +223,7 @@ class Search {
   #markVisited(window: readonly number[], unusedWrites: readonly number[], state: State): boolean {
     const required = window.filter((taskIndex) => this.#isRequired(taskIndex));
     const optional = new Set(window.filter((taskIndex) => !this.#isRequired(taskIndex)));
-    const key = `${required.join()};${this.#list.firstReturn()};${unusedWrites.join()};${this.#model.serialize(state)}`;
+    const key = `${required.join()};${this.#events.firstReturn()};${unusedWrites.join()};${this.#model.serialize(state)}`;
     const visited = this.#visited.get(key) ?? [];
     if (visited.some((other) => [...optional].every((taskIndex) => other.has(taskIndex)))) return false;
     this.#visited.set(key, [...visited, optional]);
@@ -247,7 +247,7 @@ class Search {
 
   /** Returns the operation that returns first, and transitively all operations that may have to precede it. */
   #dependenciesOfFirstReturn(window: readonly number[]): number[] {
-    const dependencies = new Set([this.#list.firstReturn()]);
+    const dependencies = new Set([this.#events.firstReturn()]);
     for (const later of dependencies) {
       const needed = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
       for (const taskIndex of window) {
@@ -268,8 +268,8 @@ class Search {
   #mayBeNext(taskIndex: number): boolean {
     if (this.#task(taskIndex).isReadOnly) return false;
     if (this.#predecessors[taskIndex]?.some((item) => this.#isTaken[item] === 0) === true) return false;
-    const rank = this.#rankOf.get(taskIndex);
-    if (rank !== undefined) return rank === this.#rank;
+    const rank = this.#revisionRankOf.get(taskIndex);
+    if (rank !== undefined) return rank === this.#nextRevisionRank;
     const twin = this.#previousTwin.get(taskIndex);
     return twin === undefined || this.#isTaken[twin] === 1;
   }
@@ -325,13 +325,13 @@ class Search {
   }
 
   #recordDeadEnd(state: State): void {
-    if (this.#requiredTaken < this.#bestCount) return;
-    if (this.#requiredTaken > this.#bestCount) {
-      this.#bestCount = this.#requiredTaken;
+    if (this.#requiredTaken < this.#bestRequiredTaken) return;
+    if (this.#requiredTaken > this.#bestRequiredTaken) {
+      this.#bestRequiredTaken = this.#requiredTaken;
       this.#best = {
         prefix: this.#order.map((taskIndex) => this.#task(taskIndex).op),
-        blocked: this.#task(this.#list.firstReturn()).op,
-        candidates: this.#list.window().map((taskIndex) => this.#task(taskIndex).op),
+        blocked: this.#task(this.#events.firstReturn()).op,
+        candidates: this.#events.window().map((taskIndex) => this.#task(taskIndex).op),
         states: [],
       };
     }
@@ -346,28 +346,28 @@ class Search {
   }
 
   #take(taskIndex: number): void {
-    this.#list.remove(taskIndex);
+    this.#events.remove(taskIndex);
     this.#isTaken[taskIndex] = 1;
     for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? [])
       this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) - 1;
     this.#order.push(taskIndex);
-    if (this.#rankOf.has(taskIndex)) this.#rank++;
+    if (this.#revisionRankOf.has(taskIndex)) this.#nextRevisionRank++;
     if (this.#isRequired(taskIndex)) this.#requiredTaken++;
   }
 
   /** Undoes the last `#take`. */
   #undoTake(taskIndex: number): void {
-    this.#list.restore(taskIndex);
+    this.#events.restore(taskIndex);
     this.#isTaken[taskIndex] = 0;
     for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? [])
       this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
     this.#order.pop();
-    if (this.#rankOf.has(taskIndex)) this.#rank--;
+    if (this.#revisionRankOf.has(taskIndex)) this.#nextRevisionRank--;
     if (this.#isRequired(taskIndex)) this.#requiredTaken--;
   }
 
   #nextKnownRevision(taskIndex: number): number {
-    const next = this.#byRevision[this.#rank];
+    const next = this.#byRevision[this.#nextRevisionRank];
     return next === undefined || next === taskIndex ? Number.POSITIVE_INFINITY : this.#revisionOf(next);
   }
 
@@ -383,17 +383,19 @@ class Search {
 }
 
 function findTwins(tasks: readonly Task[]): Map<number, number> {
-  const latest = new Map<string, number>();
-  const found = new Map<number, number>();
-  const unknown = [...tasks.keys()].filter((taskIndex) => tasks[taskIndex]?.effectiveBy === Number.POSITIVE_INFINITY);
-  unknown.sort((a, b) => (tasks[a]?.op.call ?? 0) - (tasks[b]?.op.call ?? 0));
-  for (const taskIndex of unknown) {
+  const latestByInput = new Map<string, number>();
+  const previousTwin = new Map<number, number>();
+  const unknownWrites = [...tasks.keys()].filter(
+    (taskIndex) => tasks[taskIndex]?.effectiveBy === Number.POSITIVE_INFINITY,
+  );
+  unknownWrites.sort((a, b) => (tasks[a]?.op.call ?? 0) - (tasks[b]?.op.call ?? 0));
+  for (const taskIndex of unknownWrites) {
     const task = tasks[taskIndex];
     if (task === undefined || task.knownRevision > 0) continue;
     const key = equivalenceKey(task.op);
-    const twin = latest.get(key);
-    if (twin !== undefined) found.set(taskIndex, twin);
-    latest.set(key, taskIndex);
+    const twin = latestByInput.get(key);
+    if (twin !== undefined) previousTwin.set(taskIndex, twin);
+    latestByInput.set(key, taskIndex);
   }
-  return found;
+  return previousTwin;
 }

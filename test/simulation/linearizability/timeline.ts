@@ -123,20 +123,21 @@ function effectsOf(task: Task, keys: readonly string[]): Map<string, Effect> {
  * Combines an operation's changes to one key. The resulting value ends with `suffix`, and equals it if `exact` is true.
  */
 function effectOf(changes: readonly Change[], op: Operation): Effect {
-  let text = { exact: false, suffix: '', isNumber: false };
+  let knownValue = { exact: false, suffix: '', isNumber: false };
   let result: Effect['result'] = 'an entry';
   for (const change of changes) {
     result = 'an entry';
-    if ('put' in change) text = { exact: true, suffix: change.value, isNumber: false };
-    else if ('append' in change) text = { ...text, suffix: text.suffix + change.value, isNumber: false };
-    else if ('increment' in change) text = { exact: false, suffix: '', isNumber: true };
+    if ('put' in change) knownValue = { exact: true, suffix: change.value, isNumber: false };
+    else if ('append' in change)
+      knownValue = { ...knownValue, suffix: knownValue.suffix + change.value, isNumber: false };
+    else if ('increment' in change) knownValue = { exact: false, suffix: '', isNumber: true };
     else {
-      text = { exact: true, suffix: '', isNumber: false };
+      knownValue = { exact: true, suffix: '', isNumber: false };
       result = 'no entry';
     }
   }
   const output = typeof op.outcome === 'string' ? null : op.outcome;
-  const { exact, suffix, isNumber } = text;
+  const { exact, suffix, isNumber } = knownValue;
   return {
     result,
     value: exact ? suffix : null,

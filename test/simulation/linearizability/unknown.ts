@@ -40,11 +40,11 @@ interface KeyFacts {
    * For each observed token, the earliest event position at which some result had revealed it. Infinity if it only
    * appeared in a condition.
    */
-  readonly observedBy: Map<string, number>;
+  readonly firstObservedAt: Map<string, number>;
   /** Whether some operation depended on the key without revealing its value. */
   hasOpaqueRead: boolean;
-  appended: boolean;
-  incremented: boolean;
+  hasAppends: boolean;
+  hasIncrements: boolean;
   /** Whether no token contains a NUL character. */
   isNulFree: boolean;
   /** The character that ends every token. Null if there is no such character, and empty before the first token. */
@@ -86,8 +86,8 @@ export function analyzeUnknownWrites(tasks: readonly Task[], keys: readonly stri
 function canonicalValue(keyFacts: KeyFacts | undefined, value: string): string {
   const tokens = keyFacts === undefined || !keyFacts.isNulFree ? null : tokensOf(keyFacts, value);
   if (keyFacts === undefined || tokens === null) return value;
-  if (!value.startsWith(NUL) && tokens.every((token) => keyFacts.observedBy.has(token))) return value;
-  return keyFacts.appended ? NUL.repeat(Buffer.byteLength(value)) : NUL;
+  if (!value.startsWith(NUL) && tokens.every((token) => keyFacts.firstObservedAt.has(token))) return value;
+  return keyFacts.hasAppends ? NUL.repeat(Buffer.byteLength(value)) : NUL;
 }
 
 function collectFacts(tasks: readonly Task[], keys: readonly string[]): Map<string, KeyFacts> {
@@ -97,10 +97,10 @@ function collectFacts(tasks: readonly Task[], keys: readonly string[]): Map<stri
     if (keyFacts === undefined) {
       keyFacts = {
         writers: new Map(),
-        observedBy: new Map(),
+        firstObservedAt: new Map(),
         hasOpaqueRead: false,
-        appended: false,
-        incremented: false,
+        hasAppends: false,
+        hasIncrements: false,
         isNulFree: true,
         terminator: '',
       };
@@ -119,11 +119,11 @@ function collectFacts(tasks: readonly Task[], keys: readonly string[]): Map<stri
 function recordWrites(task: Task, factsFor: (key: string) => KeyFacts): void {
   for (const change of changesOf(task.op.input)) {
     const keyFacts = factsFor(keyOfChange(change));
-    if ('increment' in change) keyFacts.incremented = true; // even a rejected increment depends on the value
+    if ('increment' in change) keyFacts.hasIncrements = true; // even a rejected increment depends on the value
     if (task.isReadOnly) continue;
     if (!('value' in change)) continue;
     keyFacts.writers.set(change.value, keyFacts.writers.has(change.value) ? null : task);
-    if ('append' in change) keyFacts.appended = true;
+    if ('append' in change) keyFacts.hasAppends = true;
     if (change.value.includes(NUL)) keyFacts.isNulFree = false;
     const lastChar = change.value.slice(-1);
     const isTerminated = lastChar !== '' && change.value.indexOf(lastChar) === change.value.length - 1;
@@ -144,12 +144,12 @@ function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonl
   if (input.op !== 'transact') return;
   for (const [index, condition] of input.when.entries()) {
     const failed = output?.failed?.some((item) => item.index === index) === true;
-    if (!failed && !excludesOthers(condition, isKnownWrite)) yield condition.key;
+    if (!failed && !identifiesEntry(condition, isKnownWrite)) yield condition.key;
   }
 }
 
 /** Returns whether the condition can hold only for an absent key, or for the entry of an identified write. */
-function excludesOthers(condition: Condition, isKnownWrite: IsKnownWrite): boolean {
+function identifiesEntry(condition: Condition, isKnownWrite: IsKnownWrite): boolean {
   if ('exists' in condition) return !condition.exists;
   if ('revision' in condition) return isKnownWrite(condition.key, condition.revision);
   return true; // a value condition names its tokens
@@ -157,8 +157,8 @@ function excludesOthers(condition: Condition, isKnownWrite: IsKnownWrite): boole
 
 /** Splits a value into its tokens. Returns null if the key's tokens cannot be recognized. */
 function tokensOf(keyFacts: KeyFacts, value: string): string[] | null {
-  if (keyFacts.incremented) return null;
-  if (!keyFacts.appended) return [value];
+  if (keyFacts.hasIncrements) return null;
+  if (!keyFacts.hasAppends) return [value];
   if (keyFacts.terminator === null || keyFacts.terminator === '') return null;
   return value
     .split(keyFacts.terminator)
@@ -179,8 +179,8 @@ function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value
     const writer = keyFacts.writers.get(token) ?? null;
     const isLast = index === tokens.length - 1;
     if (writer !== null && nextWriter !== null && writer !== nextWriter) nextWriter.predecessors.add(writer);
-    const earliestObservation = keyFacts.observedBy.get(token) ?? Number.POSITIVE_INFINITY;
-    keyFacts.observedBy.set(token, Math.min(earliestObservation, observer.effectiveBy));
+    const earliestObservation = keyFacts.firstObservedAt.get(token) ?? Number.POSITIVE_INFINITY;
+    keyFacts.firstObservedAt.set(token, Math.min(earliestObservation, observer.effectiveBy));
     if (writer !== null && writer.output === null) {
       writer.effectiveBy = Math.min(writer.effectiveBy, observer.effectiveBy);
       if (isLast && revision > 0 && writer.knownRevision === 0) writer.knownRevision = revision;
@@ -202,7 +202,7 @@ function recordCondition(keyFacts: KeyFacts | undefined, observer: Task, conditi
   if (observer.output !== null && !observer.isReadOnly) recordObservation(keyFacts, observer, condition.value, 0);
   else {
     for (const token of tokensOf(keyFacts, condition.value) ?? []) {
-      if (!keyFacts.observedBy.has(token)) keyFacts.observedBy.set(token, Number.POSITIVE_INFINITY);
+      if (!keyFacts.firstObservedAt.has(token)) keyFacts.firstObservedAt.set(token, Number.POSITIVE_INFINITY);
     }
   }
 }
@@ -213,7 +213,7 @@ function canBeDropped(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolean
   if (task.output !== null || (input.op !== 'put' && input.op !== 'append')) return false;
   const keyFacts = facts.get(input.key);
   if (keyFacts === undefined || keyFacts.hasOpaqueRead || tokensOf(keyFacts, input.value) === null) return false;
-  return !keyFacts.observedBy.has(input.value);
+  return !keyFacts.firstObservedAt.has(input.value);
 }
 
 /** Returns a string that is equal for two unknown writes if they are interchangeable. */

@@ -127,8 +127,10 @@ export class MembershipChanger {
       case 'remove':
         return keepsInitialMachine ? { type: 'remove', id } : null;
       case 'replace': {
-        const by = learners.filter((learner) => learner !== id);
-        return keepsInitialMachine && by.length > 0 ? { type: 'replace', id, by: prng.pick(by) } : null;
+        const replacements = learners.filter((learner) => learner !== id);
+        return keepsInitialMachine && replacements.length > 0
+          ? { type: 'replace', id, by: prng.pick(replacements) }
+          : null;
       }
       case 'lead':
         return { type: 'lead', id: prng.pick(ids) };

@@ -70,8 +70,8 @@ export class NodeReplacer {
     const { initialMachines } = this.#deps;
     if (conf.members.size - lost.length < initialMachines.length && this.#membershipChanger.addNode()) return;
     const id = prng.pick(lost);
-    const [by] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
-    this.#send(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by: by[0] });
+    const [learner] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
+    this.#send(learner === undefined ? { type: 'remove', id } : { type: 'replace', id, by: learner[0] });
   }
 
   #send(request: MembersRequest): void {

@@ -48,16 +48,16 @@ export class PlacementChanger {
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
-    if ((splitLimits.size ?? splitLimits.load) !== null) this.#setLimits();
+    if ((splitLimits.size ?? splitLimits.load) !== null) this.#sendSplitLimits();
   }
 
   /** Sends the thresholds for automatic splits, and retries until a node confirms them. */
-  #setLimits(): void {
+  #sendSplitLimits(): void {
     const { sim, prng, splitLimits } = this.#deps;
     sim.schedule(RETRY_MS, () => {
       if (this.#isStopped) return;
       sendFrame(sim, prng.pick(sim.nodes), encodeMembersRequest({ type: 'limits', ...splitLimits }), (response) => {
-        if (response?.[0] !== FRAME.membersReply) this.#setLimits();
+        if (response?.[0] !== FRAME.membersReply) this.#sendSplitLimits();
       });
     });
   }

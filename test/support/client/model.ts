@@ -123,7 +123,7 @@ export class GroupModel {
 
   /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
   write(body: Uint8Array): Uint8Array {
-    const head = decodeBatchSummary(body);
+    const summary = decodeBatchSummary(body);
     const commands = decodeCommands(body);
     const count = countTopLevel(commands);
     const firstRevision = this.revision + 1;
@@ -135,25 +135,26 @@ export class GroupModel {
       return buildResultBatch({ firstRevision, count });
     }
     // A batch without a session is not deduplicated.
-    if (head.session === 0)
+    if (summary.session === 0)
       return buildResultBatch({ firstRevision, count, results: this.#execute(commands, firstRevision) });
-    const session = this.sessions.get(head.session);
+    const session = this.sessions.get(summary.session);
     if (session === undefined) return buildResultBatch({ status: BATCH_STATUS.sessionUnknown, count });
-    for (const sequence of session.results.keys()) if (sequence <= head.acknowledged) session.results.delete(sequence);
-    if (head.sequence <= session.lastSequence) {
+    for (const sequence of session.results.keys())
+      if (sequence <= summary.acknowledged) session.results.delete(sequence);
+    if (summary.sequence <= session.lastSequence) {
       return (
-        session.results.get(head.sequence) ??
+        session.results.get(summary.sequence) ??
         buildResultBatch({ status: BATCH_STATUS.resultsDiscarded, count, lastSequence: session.lastSequence })
       );
     }
-    if (head.sequence !== session.lastSequence + 1)
+    if (summary.sequence !== session.lastSequence + 1)
       return buildResultBatch({ status: BATCH_STATUS.sequenceGap, count, lastSequence: session.lastSequence });
     if (decodeBatchKind(body) !== 'crossShard' && !commands.every((command) => this.#ownsCommandKeys(command)))
       return buildResultBatch({ status: BATCH_STATUS.wrongShard, count, lastSequence: session.lastSequence });
-    session.lastSequence = head.sequence;
+    session.lastSequence = summary.sequence;
     const results = this.#execute(commands, firstRevision);
     const response = buildResultBatch({ firstRevision, count, lastSequence: session.lastSequence, results });
-    session.results.set(head.sequence, response);
+    session.results.set(summary.sequence, response);
     return response;
   }
 

@@ -63,17 +63,17 @@ export async function backupValues({ client }: ShardedHarness): Promise<string[]
   return [...readBackupEntries(await buffer(client.backup())).values()].map(({ value }) => value);
 }
 
-const isSnapshotStep = (frame: Uint8Array, stepName: SnapshotStep['type']): boolean =>
-  Buffer.from(frame).includes(`"type":"${stepName}"`);
+const isSnapshotStep = (frame: Uint8Array, stepType: SnapshotStep['type']): boolean =>
+  Buffer.from(frame).includes(`"type":"${stepType}"`);
 
 /**
  * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
  * count.
  */
-export function countSnapshotSteps({ sim }: ShardedHarness, stepName: SnapshotStep['type']): () => number {
+export function countSnapshotSteps({ sim }: ShardedHarness, stepType: SnapshotStep['type']): () => number {
   let count = 0;
   sim.hub.onSend = (_from, _to, frame) => {
-    if (isSnapshotStep(frame, stepName)) count++;
+    if (isSnapshotStep(frame, stepType)) count++;
   };
   return () => count;
 }
@@ -84,17 +84,17 @@ export function countSnapshotSteps({ sim }: ShardedHarness, stepName: SnapshotSt
  */
 export async function delaySnapshotStep(
   harness: ShardedHarness,
-  stepName: SnapshotStep['type'],
+  stepType: SnapshotStep['type'],
   nodeId: number,
   ms: number,
 ): Promise<void> {
   const { hub } = harness.sim;
   hub.faultModel = (_from, to, frame) => {
-    if (to !== nodeId || !isSnapshotStep(frame, stepName)) return { delays: [0.2], inOrder: true };
+    if (to !== nodeId || !isSnapshotStep(frame, stepType)) return { delays: [0.2], inOrder: true };
     hub.faultModel = null;
     return { delays: [ms], inOrder: false };
   };
-  await harness.runUntil(() => hub.faultModel === null, `the snapshot step ${stepName}`, 5_000);
+  await harness.runUntil(() => hub.faultModel === null, `the snapshot step ${stepType}`, 5_000);
   await harness.runFor(20);
 }
 

@@ -37,27 +37,27 @@ export interface WriteOptions {
 }
 
 export function putFrame(puts: readonly Put[], options: WriteOptions = {}): Buffer {
-  const scratch = new CommandBuffer();
-  for (const { key, value } of puts) scratch.add(COMMAND.put, 0, 0, key, value);
-  return writeFrame(scratch, options);
+  const commands = new CommandBuffer();
+  for (const { key, value } of puts) commands.add(COMMAND.put, 0, 0, key, value);
+  return writeFrame(commands, options);
 }
 
 export function appendFrame(key: string, suffix: string, options: WriteOptions = {}): Buffer {
-  const scratch = new CommandBuffer();
-  scratch.add(COMMAND.append, 0, 0, key, suffix);
-  return writeFrame(scratch, options);
+  const commands = new CommandBuffer();
+  commands.add(COMMAND.append, 0, 0, key, suffix);
+  return writeFrame(commands, options);
 }
 
 export function deleteFrame(key: string, options: WriteOptions = {}): Buffer {
-  const scratch = new CommandBuffer();
-  scratch.add(COMMAND.delete, 0, 0, key);
-  return writeFrame(scratch, options);
+  const commands = new CommandBuffer();
+  commands.add(COMMAND.delete, 0, 0, key);
+  return writeFrame(commands, options);
 }
 
-export function writeFrame(scratch: CommandBuffer, options: WriteOptions = {}): Buffer {
-  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
-  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
+export function writeFrame(commands: CommandBuffer, options: WriteOptions = {}): Buffer {
+  const frame = allocateWriteFrame(commands.headerCount, commands.dataBytes);
+  commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, commands.headerCount);
+  commands.copyData(frame, writeFrameDataOffset(commands.headerCount), 0, commands.dataBytes);
   if (options.session !== undefined)
     stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, 0);
   stampRequest(frame, FRAME.write, options.request ?? 1, options.deadlineMs ?? 5000);
@@ -72,9 +72,9 @@ export interface ReadOptions {
 }
 
 export function readFrame(keys: readonly string[], options: ReadOptions = {}): Buffer {
-  const scratch = new ReadKeyBuffer();
-  for (const key of keys) scratch.add(key);
-  const frame = scratch.encodeFrame(
+  const keyBuffer = new ReadKeyBuffer();
+  for (const key of keys) keyBuffer.add(key);
+  const frame = keyBuffer.encodeFrame(
     options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable,
     0,
     options.minRevision ?? 0,

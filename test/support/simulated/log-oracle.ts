@@ -63,9 +63,9 @@ export class LogOracle {
     const { log, stateMachine } = storage;
     this.#appliedIndexes.set(nodeId, stateMachine.appliedIndex(META_GROUP));
     const submit = log.submit.bind(log);
-    log.submit = (slab, start, end, states, count) => {
-      this.#checkLogMatching(slab, start, end);
-      return submit(slab, start, end, states, count);
+    log.submit = (records, start, end, hardStates, count) => {
+      this.#checkLogMatching(records, start, end);
+      return submit(records, start, end, hardStates, count);
     };
     const [execute, apply] = [stateMachine.execute.bind(stateMachine), stateMachine.apply.bind(stateMachine)];
     stateMachine.execute = (group, toIndex) => {
@@ -79,8 +79,8 @@ export class LogOracle {
   }
 
   /** Log Matching: two entries with the same index and term must have the same checksum. */
-  #checkLogMatching(slab: Uint8Array, start: number, end: number): void {
-    const bytes = Buffer.from(slab.buffer, slab.byteOffset, slab.length);
+  #checkLogMatching(records: Uint8Array, start: number, end: number): void {
+    const bytes = Buffer.from(records.buffer, records.byteOffset, records.length);
     for (let offset = start; offset < end; ) {
       // Record header: checksum at byte 0, payload length at 4, index at 16, term at 24. Records are padded to 8 bytes.
       const payloadEnd = offset + RECORD_HEADER_BYTES + bytes.readUInt32LE(offset + 4);

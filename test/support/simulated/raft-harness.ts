@@ -138,8 +138,8 @@ export class RaftHarness implements AsyncDisposable {
   }
 
   /** Partitions the network into the given sets of nodes, until `connect` or the next `partition`. */
-  partition(...groups: readonly (readonly number[])[]): void {
-    this.sim.hub.partition(...groups);
+  partition(...sides: readonly (readonly number[])[]): void {
+    this.sim.hub.partition(...sides);
   }
 
   /** Simulates a power failure and disconnects the node. It stays disconnected when it is started again. */
@@ -183,9 +183,9 @@ export class RaftHarness implements AsyncDisposable {
     assert.ok(storage !== null);
     this.log.attach(id, storage, () => this.raft(id));
     const updateDiskStall = (): void => {
-      const process = this.sim.node(id);
-      if (process.storage !== storage) return;
-      process.isDiskStalled = this.#stalledDisks.has(id) || (this.slowDisks && this.randomBool(0.9));
+      const node = this.sim.node(id);
+      if (node.storage !== storage) return;
+      node.isDiskStalled = this.#stalledDisks.has(id) || (this.slowDisks && this.randomBool(0.9));
       this.sim.time.at(this.now + 1, updateDiskStall);
     };
     updateDiskStall();

@@ -37,7 +37,7 @@ export async function runForAsync(sim: Simulation, ms: number): Promise<void> {
 
 /** Returns the node's replica of the group, or undefined if it has none. */
 export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Replica<PendingRequest> | undefined {
-  return sim.node(nodeId).multiRaft?.replicas.find((group) => group.groupId === groupId);
+  return sim.node(nodeId).multiRaft?.replicas.find((replica) => replica.groupId === groupId);
 }
 
 /** Stops the node's replica from applying entries. It still receives them. Returns a function that resumes apply. */
@@ -78,7 +78,7 @@ export async function requestPlacement(
 export const base64 = (text: string): string => Buffer.from(text).toString('base64');
 
 /** Sets the group id in the frame's header, in place, and returns the frame. */
-export function withGroup(group: number, frame: Buffer): Buffer {
-  frame.writeUInt32LE(group, 4);
+export function withGroup(groupId: number, frame: Buffer): Buffer {
+  frame.writeUInt32LE(groupId, 4);
   return frame;
 }

@@ -25,7 +25,7 @@ export class Simulation extends Cluster {
     super({ ids, random: seededRandom(seed), options, observer });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
-    observer.onChecked = (replica) => replica.pollRepair();
+    observer.onChecked = (node) => node.pollRepair();
     this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
     this.hub.onInvalidFrame = (from, to, error) =>
       observer.fail('IntactFrameAccepted', `node ${to} rejected a frame from node ${from}: ${error}`);

@@ -42,8 +42,8 @@ const SPREAD_PREFIXES = '0123456789abcdefghijklmnopqrstuvwxyz';
  * Returns the index as a zero-padded decimal key of exactly `keyLength` bytes, so keys sort in index order. With
  * `spread`, the first character is replaced by one of `SPREAD_PREFIXES`.
  */
-export function keyAt(index: number, bytes: number, spread = false): string {
-  const key = String(index).padStart(bytes, '0');
+export function keyAt(index: number, keyLength: number, spread = false): string {
+  const key = String(index).padStart(keyLength, '0');
   return spread ? `${SPREAD_PREFIXES[index % SPREAD_PREFIXES.length]}${key.slice(1)}` : key;
 }
 
@@ -57,8 +57,8 @@ export class KeyBuffer {
   /** The number of digits of the previous index. All bytes before those digits are padding. */
   #digits = 0;
 
-  constructor(bytes: number, spread = false) {
-    this.#bytes = new Uint8Array(bytes).fill(ASCII_ZERO);
+  constructor(keyLength: number, spread = false) {
+    this.#bytes = new Uint8Array(keyLength).fill(ASCII_ZERO);
     this.#spread = spread;
   }
 

@@ -7,7 +7,7 @@ import { Pacer } from './pacer.js';
 import type { BenchPlan } from './plan.js';
 import type { OperationKind, Recorder } from './recorder.js';
 
-const FILL_IN_FLIGHT = 1_000;
+const PREFILL_CONCURRENCY = 1_000;
 
 /** Without this pause, a closed loop would spin while the cluster is unreachable. */
 const PAUSE_AFTER_ERROR_MS = 10;
@@ -39,7 +39,7 @@ export async function prefillKeys(
       onProgress(done);
     }
   };
-  await Promise.all(Array.from({ length: FILL_IN_FLIGHT }, (_, i) => worker(pickRoundRobin(clients, i))));
+  await Promise.all(Array.from({ length: PREFILL_CONCURRENCY }, (_, i) => worker(pickRoundRobin(clients, i))));
   return done;
 }
 
@@ -55,7 +55,7 @@ export class LoadGenerator {
   readonly #clients: readonly KeyValue[];
   readonly #random: () => number;
   readonly #nextIndex: () => number;
-  readonly #key: KeyBuffer;
+  readonly #keyBuffer: KeyBuffer;
   readonly #readOptions: ReadOptions;
   readonly #value: Uint8Array;
   #recorder: Recorder;
@@ -71,7 +71,7 @@ export class LoadGenerator {
     this.#recorder = recorder;
     this.#random = seededRandom(plan.seed);
     this.#nextIndex = keyIndexGenerator(plan.distribution, plan.keys, this.#random);
-    this.#key = new KeyBuffer(plan.keyBytes, plan.spread);
+    this.#keyBuffer = new KeyBuffer(plan.keyBytes, plan.spread);
     this.#readOptions = { consistency: plan.consistency };
     this.#value = randomValue(plan, this.#random);
   }
@@ -88,10 +88,12 @@ export class LoadGenerator {
 
   /** Resolves after `stop`, once all operations in flight have completed. */
   async run(): Promise<void> {
-    const capacity = this.#plan.connections * this.#plan.inFlight;
-    if (this.#plan.rate > 0) await this.#openLoop(capacity);
+    const inFlightMax = this.#plan.connections * this.#plan.inFlight;
+    if (this.#plan.rate > 0) await this.#openLoop(inFlightMax);
     else
-      await Promise.all(Array.from({ length: capacity }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))));
+      await Promise.all(
+        Array.from({ length: inFlightMax }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))),
+      );
   }
 
   stop(): void {
@@ -120,16 +122,16 @@ export class LoadGenerator {
    * Why:     operation n is due at start + n / rate, and its latency is measured from that time, however late it
    *          starts. At high rates, all operations within `BURST_MS` share one due time.
    */
-  async #openLoop(capacity: number): Promise<void> {
+  async #openLoop(inFlightMax: number): Promise<void> {
     const { rate } = this.#plan;
     const burstSize = Math.ceil((rate * BURST_MS) / 1_000);
     const burstNs = (burstSize * 1e9) / rate;
-    let start = nowNs();
+    let startNs = nowNs();
     let dueCount = 0; // includes the operations that have already started
     let startedCount = 0;
     const startDueOperations = (): void => {
-      while (!this.#stopped && startedCount < dueCount && this.#inFlight < capacity) {
-        const scheduledNs = start + Math.floor(startedCount / burstSize) * burstNs;
+      while (!this.#stopped && startedCount < dueCount && this.#inFlight < inFlightMax) {
+        const scheduledNs = startNs + Math.floor(startedCount / burstSize) * burstNs;
         void this.#runOperation(pickRoundRobin(this.#clients, startedCount), scheduledNs).then(startDueOperations);
         startedCount += 1;
       }
@@ -138,10 +140,10 @@ export class LoadGenerator {
     };
     // Tick once per burst. If bursts are far apart, divide the time between them into equal, shorter intervals.
     const pacer = await Pacer.start(burstNs / 1e6 / Math.ceil(burstNs / 1e6 / PACER_INTERVAL_MS_MAX), () => {
-      dueCount = (Math.floor((nowNs() - start) / burstNs) + 1) * burstSize;
+      dueCount = (Math.floor((nowNs() - startNs) / burstNs) + 1) * burstSize;
       startDueOperations();
     });
-    start = pacer.startMs * 1e6;
+    startNs = pacer.startMs * 1e6;
     while (!this.#stopped) await sleep(STOP_POLL_MS);
     await pacer.stop();
     // Operations that have not started by now are dropped. They are reported only through `backlogMax`.
@@ -162,7 +164,7 @@ export class LoadGenerator {
   }
 
   #sendRequest(client: KeyValue, kind: OperationKind): Promise<unknown> {
-    const key = this.#key.encode(this.#nextIndex());
+    const key = this.#keyBuffer.encode(this.#nextIndex());
     return kind === 'put' ? client.put(key, this.#value) : client.get(key, this.#readOptions);
   }
 

@@ -1,9 +1,9 @@
 // The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread. The content of
 // the messages is ignored. The first message is not a tick: it signals that this thread is ready.
 import { parentPort, workerData } from 'node:worker_threads';
-import { CELL, type PacerWorkerData } from './pacer.js';
+import { FLAG_INDEX, type PacerWorkerData } from './pacer.js';
 
-const { cells, intervalMs } = workerData as PacerWorkerData;
+const { sharedFlags, intervalMs } = workerData as PacerWorkerData;
 
 /**
  * @param start - The start of the schedule, from `process.hrtime`. The message arrives later than that, so counting
@@ -13,9 +13,9 @@ function run(start: bigint): void {
   const elapsedMs = Number(process.hrtime.bigint() - start) / 1e6;
   for (let nextTickMs = performance.now() - elapsedMs + intervalMs; ; nextTickMs += intervalMs) {
     const remainingMs = nextTickMs - performance.now();
-    if (remainingMs > 0) Atomics.wait(cells, CELL.stopped, 0, remainingMs);
-    if (Atomics.load(cells, CELL.stopped) !== 0) return;
-    if (Atomics.exchange(cells, CELL.tickPending, 1) === 0) parentPort?.postMessage(0);
+    if (remainingMs > 0) Atomics.wait(sharedFlags, FLAG_INDEX.stopped, 0, remainingMs);
+    if (Atomics.load(sharedFlags, FLAG_INDEX.stopped) !== 0) return;
+    if (Atomics.exchange(sharedFlags, FLAG_INDEX.tickPending, 1) === 0) parentPort?.postMessage(0);
   }
 }
 

@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads';
 
 /** The data passed to the worker thread. `sharedFlags` is shared memory, indexed by `FLAG_INDEX`. */
 export interface PacerWorkerData {
-  readonly cells: Int32Array;
+  readonly sharedFlags: Int32Array;
   readonly intervalMs: number;
 }
 
@@ -13,17 +13,17 @@ export interface PacerWorkerData {
  * Indexes of the shared flags. `stopped` ends the thread. `tickPending` is set until the main thread handles a tick, so
  * a busy event loop receives one tick instead of all that it missed.
  */
-export const CELL = { stopped: 0, tickPending: 1 } as const;
+export const FLAG_INDEX = { stopped: 0, tickPending: 1 } as const;
 
 export class Pacer {
   /** The start of the schedule, on the `performance.now()` clock. */
   readonly startMs = performance.now();
   readonly #worker: Worker;
-  readonly #cells: Int32Array;
+  readonly #sharedFlags: Int32Array;
 
-  private constructor(worker: Worker, cells: Int32Array) {
+  private constructor(worker: Worker, sharedFlags: Int32Array) {
     this.#worker = worker;
-    this.#cells = cells;
+    this.#sharedFlags = sharedFlags;
     worker.postMessage(process.hrtime.bigint()); // hrtime is the same in all threads
   }
 
@@ -32,21 +32,21 @@ export class Pacer {
    * late by a few tens of microseconds.
    */
   static async start(intervalMs: number, onTick: () => void): Promise<Pacer> {
-    const cells = new Int32Array(new SharedArrayBuffer(8));
-    const workerData: PacerWorkerData = { cells, intervalMs };
+    const sharedFlags = new Int32Array(new SharedArrayBuffer(8));
+    const workerData: PacerWorkerData = { sharedFlags, intervalMs };
     const worker = new Worker(new URL('./pacer-thread.js', import.meta.url), { workerData });
     await once(worker, 'message'); // wait until the worker is ready
     worker.on('message', () => {
-      Atomics.store(cells, CELL.tickPending, 0);
+      Atomics.store(sharedFlags, FLAG_INDEX.tickPending, 0);
       onTick();
     });
-    return new Pacer(worker, cells);
+    return new Pacer(worker, sharedFlags);
   }
 
   async stop(): Promise<void> {
     const exited = once(this.#worker, 'exit');
-    Atomics.store(this.#cells, CELL.stopped, 1);
-    Atomics.notify(this.#cells, CELL.stopped);
+    Atomics.store(this.#sharedFlags, FLAG_INDEX.stopped, 1);
+    Atomics.notify(this.#sharedFlags, FLAG_INDEX.stopped);
     await exited;
   }
 }

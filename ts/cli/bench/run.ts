@@ -67,17 +67,17 @@ async function measure(
   progress: ProgressLine,
   interrupt: AbortSignal,
 ): Promise<BenchResult> {
-  const warmup = new Recorder();
-  const load = new LoadGenerator(plan, clients, warmup);
-  const running = load.run();
-  await showProgressFor('warm-up', plan.warmupSeconds, warmup, progress, interrupt);
+  const warmupRecorder = new Recorder();
+  const loadGenerator = new LoadGenerator(plan, clients, warmupRecorder);
+  const running = loadGenerator.run();
+  await showProgressFor('warm-up', plan.warmupSeconds, warmupRecorder, progress, interrupt);
   const recorder = new Recorder();
-  load.setRecorder(recorder);
+  loadGenerator.setRecorder(recorder);
   const finishInterval = startInterval();
   await showProgressFor(plan.workload, plan.seconds, recorder, progress, interrupt);
-  const { backlogMax } = load;
+  const { backlogMax } = loadGenerator;
   const result = buildResult(plan, recorder, finishInterval(), backlogMax);
-  load.stop();
+  loadGenerator.stop();
   await running;
   return result;
 }

@@ -36,7 +36,7 @@ export interface LocalClusterOptions {
 /** The reason for stopping the cluster: a signal, or the exit code of a node that failed to start. */
 type StopReason = { readonly signal: string } | { readonly startupExitCode: ExitCode };
 
-export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<ExitCode> {
+export async function runCluster(options: LocalClusterOptions, io: Io): Promise<ExitCode> {
   const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
   const printLine = (text: string): void => log.write(`${text}\n`);
   let requestStop: (reason: StopReason) => void = () => undefined;
@@ -44,7 +44,7 @@ export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<Exi
     requestStop = resolve;
   });
   listenForSignals(printLine, (signal) => requestStop({ signal }));
-  const plans = await planNodes(plan);
+  const plans = await planNodes(options);
   const nodes = plans.map(
     (nodePlan) =>
       new SupervisedNode(nodePlan, io.environment, {
@@ -69,12 +69,12 @@ export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<Exi
     ]);
     // Each race yields a number, unless a stop was requested first.
     if (typeof leader === 'number') {
-      savePorts(plan.dataDir, plans);
+      savePorts(options.dataDir, plans);
       const shards =
-        plan.shards === 1
+        options.shards === 1
           ? 1
-          : await Promise.race([splitStore(endpointsOf(plans), plan.shards, resolveToken({}, io)), stopRequested]);
-      if (typeof shards === 'number') await write(io.stdout, startupBanner(plan, plans, leader, shards));
+          : await Promise.race([splitStore(endpointsOf(plans), options.shards, resolveToken({}, io)), stopRequested]);
+      if (typeof shards === 'number') await write(io.stdout, startupBanner(options, plans, leader, shards));
     }
     reason = await stopRequested;
   } finally {
@@ -101,43 +101,44 @@ function listenForSignals(printLine: (text: string) => void, stop: (signal: stri
   }
 }
 
-async function planNodes(plan: LocalClusterOptions): Promise<NodePlan[]> {
-  const savedPorts = readPorts(plan.dataDir);
-  const nodes = resolveNodeCount(plan, savedPorts?.client.length);
+async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
+  const savedPorts = readPorts(options.dataDir);
+  const nodeCount = resolveNodeCount(options, savedPorts?.client.length);
   let clientPorts: number[];
   let peerPorts: number[];
   let redisPorts: number[] = [];
   try {
-    mkdirSync(plan.dataDir, { recursive: true });
-    const freePorts = await choosePorts(0, 3 * nodes); // one call, because separate calls could return duplicates
+    mkdirSync(options.dataDir, { recursive: true });
+    const freePorts = await choosePorts(0, 3 * nodeCount); // one call, because separate calls could return duplicates
     const autoPorts = {
-      client: freePorts.slice(0, nodes),
-      peer: freePorts.slice(nodes, 2 * nodes),
-      redis: freePorts.slice(2 * nodes),
+      client: freePorts.slice(0, nodeCount),
+      peer: freePorts.slice(nodeCount, 2 * nodeCount),
+      redis: freePorts.slice(2 * nodeCount),
       ...savedPorts,
     };
-    clientPorts = plan.clientPortBase === 0 ? autoPorts.client : await choosePorts(plan.clientPortBase, nodes);
-    peerPorts = plan.peerPortBase === 0 ? autoPorts.peer : await choosePorts(plan.peerPortBase, nodes);
-    if (plan.redisPortBase !== undefined)
-      redisPorts = plan.redisPortBase === 0 ? autoPorts.redis : await choosePorts(plan.redisPortBase, nodes);
+    clientPorts =
+      options.clientPortBase === 0 ? autoPorts.client : await choosePorts(options.clientPortBase, nodeCount);
+    peerPorts = options.peerPortBase === 0 ? autoPorts.peer : await choosePorts(options.peerPortBase, nodeCount);
+    if (options.redisPortBase !== undefined)
+      redisPorts = options.redisPortBase === 0 ? autoPorts.redis : await choosePorts(options.redisPortBase, nodeCount);
   } catch (error) {
-    throw new EraftError('ERAFT_IO', `cannot use the data directory ${plan.dataDir}`, { cause: error });
+    throw new EraftError('ERAFT_IO', `cannot use the data directory ${options.dataDir}`, { cause: error });
   }
   const peers = peerPorts.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
   return clientPorts.map((clientPort, i) => ({
     id: i + 1,
-    dataDir: join(plan.dataDir, `node-${i + 1}`),
+    dataDir: join(options.dataDir, `node-${i + 1}`),
     clientPort,
     peerPort: peerPorts[i] ?? 0,
     redisPort: redisPorts[i],
     peers,
-    logLevel: plan.logLevel,
+    logLevel: options.logLevel,
   }));
 }
 
 /** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */
-function resolveNodeCount(plan: LocalClusterOptions, existingCount: number | undefined): number {
-  const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = plan;
+function resolveNodeCount(options: LocalClusterOptions, existingCount: number | undefined): number {
+  const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = options;
   if (existingCount !== undefined && existingCount !== nodes) {
     const advice = `omit --nodes, or specify an empty directory with --data-dir`;
     throw new UsageError(
@@ -213,7 +214,12 @@ function endpointsOf(plans: readonly NodePlan[]): string[] {
   return plans.map(({ clientPort }) => `127.0.0.1:${clientPort}`);
 }
 
-function startupBanner(plan: LocalClusterOptions, plans: readonly NodePlan[], leader: number, shards: number): string {
+function startupBanner(
+  options: LocalClusterOptions,
+  plans: readonly NodePlan[],
+  leader: number,
+  shards: number,
+): string {
   const endpoints = endpointsOf(plans);
   const isDefaultEndpoint = endpoints[0] === DEFAULT_ENDPOINTS[0];
   const endpointsFlag = isDefaultEndpoint ? '' : ` --endpoints ${endpoints.join(',')}`;
@@ -233,6 +239,6 @@ Try, in another terminal:
   npx eraft get greeting${endpointsFlag}
   npx eraft status${endpointsFlag}
 
-Ctrl-C stops all nodes; the data is kept in ${plan.dataDir}
+Ctrl-C stops all nodes; the data is kept in ${options.dataDir}
 `;
 }

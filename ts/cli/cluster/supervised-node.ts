@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
 
-const MAIN = fileURLToPath(new URL('../main.js', import.meta.url));
+const CLI_ENTRY_PATH = fileURLToPath(new URL('../main.js', import.meta.url));
 /** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
 export const SERVING_MARKER = 'serving';
 const BACKOFF_MS_MIN = 500;
@@ -72,7 +72,7 @@ export class SupervisedNode {
     const child = spawn(
       process.execPath,
       [
-        ...[MAIN, 'serve', '--until-input-ends', '--id', String(id), '--data-dir', dataDir, '--peers', peers],
+        ...[CLI_ENTRY_PATH, 'serve', '--until-input-ends', '--id', String(id), '--data-dir', dataDir, '--peers', peers],
         ...['--listen', `127.0.0.1:${clientPort}`, '--peer-listen', `127.0.0.1:${peerPort}`],
         ...(redisPort === undefined ? [] : ['--redis-listen', `127.0.0.1:${redisPort}`]),
         ...['--log-level', logLevel, '--log-format', 'text'],

@@ -9,7 +9,7 @@ import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTa
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, withClient, withClientFlags } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import { backupTotals } from './inspect.js';
 
 interface SnapshotFlags extends ClientFlags {
@@ -26,8 +26,8 @@ async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {
   const results = await withClient(flags, io, (client) => client.compact());
   const text = flags.json === true ? JSON.stringify(results, null, 2) : results.map(formatCompaction).join('\n');
   await write(io.stdout, `${text}\n`);
-  const made = results.filter(({ state }) => state === 'done');
-  return made.length > 0 && results.every(({ state }) => state !== 'failed') ? EXIT.ok : EXIT.failure;
+  const succeeded = results.filter(({ state }) => state === 'done');
+  return succeeded.length > 0 && results.every(({ state }) => state !== 'failed') ? EXIT.ok : EXIT.failure;
 }
 
 interface BackupFlags extends ClientFlags {
@@ -62,9 +62,9 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
   }
 }
 
-function formatBackupSummary(shards: readonly InspectedSnapshot[]): string {
-  const { count, keys, bytes, revision } = backupTotals(shards);
-  const extent = shards.length === 1 ? `index ${shards[0]?.index}` : `${count} shards`;
+function formatBackupSummary(snapshots: readonly InspectedSnapshot[]): string {
+  const { count, keys, bytes, revision } = backupTotals(snapshots);
+  const extent = snapshots.length === 1 ? `index ${snapshots[0]?.index}` : `${count} shards`;
   return `${extent}, revision ${revision}, ${keys} keys, ${bytes} bytes`;
 }
 
@@ -92,10 +92,10 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
 }
 
 export function addBackupCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
+  addClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
     .option('--json', 'print JSON')
     .action((flags: SnapshotFlags) => run(() => snapshot(flags, io)));
-  withClientFlags(
+  addClientFlags(
     program
       .command('backup')
       .argument('<file>', "the output file, or '-' for standard output")

@@ -5,13 +5,13 @@ import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
+  addClientFlags,
   type ClientFlags,
-  parseInteger,
+  integerArgument,
   resolveEndpoints,
   resolveTimeout,
   resolveTls,
   resolveToken,
-  withClientFlags,
 } from './client-options.js';
 
 interface BenchFlags extends ClientFlags {
@@ -42,31 +42,31 @@ function parseChoice<T extends string>(name: string, value: string, choices: rea
   );
 }
 
-export function parseBenchPlan(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
+export function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
   const plan: BenchPlan = {
     workload,
     endpoints: resolveEndpoints(flags, io),
     timeoutMs: resolveTimeout(flags, io),
-    connections: parseInteger('--connections', flags.connections, 1, 10_000),
-    inFlight: parseInteger('--in-flight', flags.inFlight, 1, 1_000_000),
-    rate: parseInteger('--rate', flags.rate, 0, 10_000_000),
-    seconds: parseInteger('--duration', flags.duration, 1, 86_400),
-    warmupSeconds: parseInteger('--warmup', flags.warmup, 0, 86_400),
-    keys: parseInteger('--keys', flags.keys, 1, 100_000_000),
-    keyBytes: parseInteger('--key-size', flags.keySize, 1, 4_096),
-    valueBytes: parseInteger('--value-size', flags.valueSize, 0, 1024 * 1024),
+    connections: integerArgument('--connections', flags.connections, 1, 10_000),
+    inFlight: integerArgument('--in-flight', flags.inFlight, 1, 1_000_000),
+    rate: integerArgument('--rate', flags.rate, 0, 10_000_000),
+    seconds: integerArgument('--duration', flags.duration, 1, 86_400),
+    warmupSeconds: integerArgument('--warmup', flags.warmup, 0, 86_400),
+    keys: integerArgument('--keys', flags.keys, 1, 100_000_000),
+    keyBytes: integerArgument('--key-size', flags.keySize, 1, 4_096),
+    valueBytes: integerArgument('--value-size', flags.valueSize, 0, 1024 * 1024),
     distribution: parseChoice<Distribution>('--distribution', flags.distribution, DISTRIBUTIONS),
     spread: flags.spread === true,
-    readPercent: parseInteger('--read-percent', flags.readPercent, 0, 100),
+    readPercent: integerArgument('--read-percent', flags.readPercent, 0, 100),
     consistency: parseChoice('--consistency', flags.consistency, ['linearizable', 'stale'] as const),
     fill: flags.fill,
-    seed: parseInteger('--seed', flags.seed, 0, 2 ** 32 - 1),
+    seed: integerArgument('--seed', flags.seed, 0, 2 ** 32 - 1),
   };
-  const digits = String(plan.keys - 1).length + (plan.spread === true ? 1 : 0);
-  if (plan.keyBytes < digits) {
+  const keyBytesMin = String(plan.keys - 1).length + (plan.spread === true ? 1 : 0);
+  if (plan.keyBytes < keyBytesMin) {
     throw new UsageError(
       `cannot generate ${plan.keys} distinct keys of ${plan.keyBytes} bytes`,
-      `each key needs at least ${digits} bytes`,
+      `each key needs at least ${keyBytesMin} bytes`,
       'raise --key-size or lower --keys',
     );
   }
@@ -74,7 +74,7 @@ export function parseBenchPlan(workload: Workload, flags: BenchFlags, io: Io): B
 }
 
 async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<ExitCode> {
-  const plan = parseBenchPlan(workload, flags, io);
+  const plan = benchPlanFromOptions(workload, flags, io);
   const [{ runBench }, { renderResult }] = await Promise.all([import('../bench/run.js'), import('../bench/report.js')]);
   const result = await runBench(plan, io, { token: resolveToken(flags, io), tls: resolveTls(flags, io) });
   await write(io.stdout, flags.json === true ? `${JSON.stringify(result, null, 2)}\n` : renderResult(result));
@@ -82,7 +82,7 @@ async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<Exi
 }
 
 export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withClientFlags(
+  addClientFlags(
     program.command('bench').addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS])),
   )
     .description('benchmark a cluster; writes numbered keys and does not delete them afterwards')

@@ -13,7 +13,7 @@ import type { CertAndKey, CertificateSubject } from '../certificate-authority.js
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { parseInteger } from './client-options.js';
+import { integerArgument } from './client-options.js';
 
 interface CertFlags {
   readonly dir: string;
@@ -26,7 +26,7 @@ interface CertificateRequest extends Omit<CertificateSubject, 'days'> {
   readonly baseName: string;
 }
 
-const LOOPBACK = ['localhost', '127.0.0.1', '::1'];
+const LOOPBACK_HOSTS = ['localhost', '127.0.0.1', '::1'];
 const DAYS_MAX = 3_650;
 
 function nodeCertificateRequest(id: number, hostLists: readonly string[]): CertificateRequest {
@@ -35,7 +35,7 @@ function nodeCertificateRequest(id: number, hostLists: readonly string[]): Certi
     (host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)),
   );
   if (invalidHost === undefined)
-    return { baseName: `node-${id}`, name: nodeCommonName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
+    return { baseName: `node-${id}`, name: nodeCommonName(id), hosts: [...new Set([...hosts, ...LOOPBACK_HOSTS])] };
   throw new UsageError(
     `${JSON.stringify(invalidHost)} is not a valid host`,
     'a certificate lists the hosts that clients connect to',
@@ -64,7 +64,7 @@ async function createCertificates(
   io: Io,
 ): Promise<ExitCode> {
   const { dir, force } = flags;
-  const days = parseInteger('--days', flags.days, 1, DAYS_MAX);
+  const days = integerArgument('--days', flags.days, 1, DAYS_MAX);
   const baseNames = [...(createCa ? ['ca'] : []), ...requests.map(({ baseName }) => baseName)];
   const existingPath = baseNames.flatMap((baseName) => certAndKeyPaths(dir, baseName)).find((path) => existsSync(path));
   if (existingPath !== undefined && force !== true) {
@@ -75,19 +75,19 @@ async function createCertificates(
   }
   const { createAuthority, issueCertificate } = await import('../certificate-authority.js');
   const authority = createCa ? await createAuthority() : await loadAuthority(dir);
-  const [ca, caKey] = certAndKeyPaths(dir, 'ca');
+  const [caPath, caKeyPath] = certAndKeyPaths(dir, 'ca');
   if (createCa) await saveCertAndKey(dir, 'ca', authority);
-  for (const item of requests) {
-    const [cert, key] = certAndKeyPaths(dir, item.baseName);
-    const issued = await issueCertificate(authority, { ...item, days });
-    await assertNoHostsDropped(cert, issued);
-    await saveCertAndKey(dir, item.baseName, issued);
-    await write(io.stdout, `${item.baseName}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
+  for (const request of requests) {
+    const [certPath, keyPath] = certAndKeyPaths(dir, request.baseName);
+    const issued = await issueCertificate(authority, { ...request, days });
+    await assertNoHostsDropped(certPath, issued);
+    await saveCertAndKey(dir, request.baseName, issued);
+    await write(io.stdout, `${request.baseName}: --tls-ca ${caPath} --tls-cert ${certPath} --tls-key ${keyPath}\n`);
   }
   if (createCa)
     await write(
       io.stdout,
-      `clients: --tls-ca ${ca}\nDo not copy ${caKey} to the nodes: it can issue certificates for the cluster.\n`,
+      `clients: --tls-ca ${caPath}\nDo not copy ${caKeyPath} to the nodes: it can issue certificates for the cluster.\n`,
     );
   return EXIT.ok;
 }
@@ -125,7 +125,7 @@ async function loadAuthority(dir: string): Promise<CertAndKey> {
     const privateKey = createPrivateKey(key);
     if (privateKey.asymmetricKeyDetails?.namedCurve !== 'prime256v1')
       throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
-    const cert = bundle.split(/(?=-----BEGIN)/).find((item) => new X509Certificate(item).checkPrivateKey(privateKey));
+    const cert = bundle.split(/(?=-----BEGIN)/).find((pem) => new X509Certificate(pem).checkPrivateKey(privateKey));
     if (cert === undefined) throw new Error('ca.key does not match any certificate in ca.crt');
     return { cert, key };
   } catch (error) {
@@ -173,7 +173,7 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
     .action((id: string, hosts: string[], flags: CertFlags) =>
       run(() =>
         createCertificates(
-          [nodeCertificateRequest(parseInteger('the node id', id, 1, UINT32_MAX), hosts)],
+          [nodeCertificateRequest(integerArgument('the node id', id, 1, UINT32_MAX), hosts)],
           /* createCa */ false,
           flags,
           io,

@@ -29,7 +29,7 @@ export interface ClientFlags {
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
 /** Adds the connection flags to `command` and returns it. `timeoutMs` is only shown in the help text. */
-export function withClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS): Command {
+export function addClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS): Command {
   return command
     .option(
       '-e, --endpoints <list>',
@@ -75,7 +75,7 @@ export function resolveTls(flags: ClientFlags, { environment }: Io): ClientTlsOp
 
 export function resolveTimeout(flags: ClientFlags, io: Io, defaultMs = DEFAULT_TIMEOUT_MS): number {
   const text = flags.timeout ?? io.environment.ERAFT_TIMEOUT_MS;
-  return text === undefined ? defaultMs : parseInteger('--timeout', text, 1, 2 ** 31 - 1);
+  return text === undefined ? defaultMs : integerArgument('--timeout', text, 1, 2 ** 31 - 1);
 }
 
 export function resolveToken({ token, tokenFile }: ClientFlags, { environment }: Io): string | undefined {
@@ -88,7 +88,7 @@ export function resolveToken({ token, tokenFile }: ClientFlags, { environment }:
  *
  * @throws UsageError unless `text` is an integer in [min, max].
  */
-export function parseInteger(name: string, text: string, min: number, max = Number.MAX_SAFE_INTEGER): number {
+export function integerArgument(name: string, text: string, min: number, max = Number.MAX_SAFE_INTEGER): number {
   const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(value) && value >= min && value <= max) return value;
   const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;
@@ -104,8 +104,8 @@ export function parseInteger(name: string, text: string, min: number, max = Numb
  *
  * @throws UsageError unless it is odd and at most `VOTERS_MAX`.
  */
-export function parseOddCount(name: string, text: string): number {
-  const count = parseInteger(name, text, 1, VOTERS_MAX);
+export function oddCountArgument(name: string, text: string): number {
+  const count = integerArgument(name, text, 1, VOTERS_MAX);
   if (count % 2 === 1) return count;
   throw new UsageError(
     `invalid value ${count} for ${name}`,
@@ -155,7 +155,7 @@ export interface EncodingFlags {
 }
 
 /** @throws UsageError if more than one encoding flag is set. */
-export function parseOutputEncoding({ hex, base64, json }: EncodingFlags): OutputEncoding | 'json' {
+export function outputEncodingFromOptions({ hex, base64, json }: EncodingFlags): OutputEncoding | 'json' {
   const chosen = [hex && 'hex', base64 && 'base64', json && 'json'].filter((name) => typeof name === 'string');
   if (chosen.length > 1) {
     throw new UsageError(
@@ -168,7 +168,7 @@ export function parseOutputEncoding({ hex, base64, json }: EncodingFlags): Outpu
 }
 
 /** Returns the key argument unchanged, or its decoded bytes if --hex-key is set. */
-export function parseKey(text: string, hexKey: boolean | undefined): string | Uint8Array {
+export function keyFromArgument(text: string, hexKey: boolean | undefined): string | Uint8Array {
   if (hexKey !== true) return text;
   if (/^([0-9a-fA-F]{2})+$/.test(text)) return new Uint8Array(Buffer.from(text, 'hex'));
   throw new UsageError(
@@ -185,18 +185,18 @@ export interface RangeFlags {
   readonly hexKey?: boolean;
 }
 
-export function withRangeFlags(command: Command): Command {
+export function addRangeFlags(command: Command): Command {
   return command
     .option('--prefix <prefix>', 'only keys that start with this')
     .option('--from <key>', 'only keys greater than or equal to this key')
     .option('--to <key>', 'only keys less than this key');
 }
 
-export function parseRange(flags: RangeFlags): RangeOptions {
+export function rangeFromOptions(flags: RangeFlags): RangeOptions {
   const options: ScanOptions = {};
-  if (flags.prefix !== undefined) options.prefix = parseKey(flags.prefix, flags.hexKey);
-  if (flags.from !== undefined) options.gte = parseKey(flags.from, flags.hexKey);
-  if (flags.to !== undefined) options.lt = parseKey(flags.to, flags.hexKey);
+  if (flags.prefix !== undefined) options.prefix = keyFromArgument(flags.prefix, flags.hexKey);
+  if (flags.from !== undefined) options.gte = keyFromArgument(flags.from, flags.hexKey);
+  if (flags.to !== undefined) options.lt = keyFromArgument(flags.to, flags.hexKey);
   return options;
 }
 

@@ -11,11 +11,11 @@ import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { runClusterChange } from '../progress.js';
 import {
+  addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
-  parseInteger,
-  parseOddCount,
-  withClientFlags,
+  integerArgument,
+  oddCountArgument,
 } from './client-options.js';
 import { formatConfiguration } from './shard.js';
 
@@ -38,8 +38,8 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const peerPortBase = parsePortBase('--peer-port-base', flags.peerPortBase);
   const redisPortBase =
     flags.redisPortBase === undefined ? undefined : parsePortBase('--redis-port-base', flags.redisPortBase);
-  const nodes = flags.nodes === undefined ? undefined : parseInteger('--nodes', flags.nodes, 1, NODES_MAX);
-  const shards = parseInteger('--shards', flags.shards, 1, SHARDS_MAX);
+  const nodes = flags.nodes === undefined ? undefined : integerArgument('--nodes', flags.nodes, 1, NODES_MAX);
+  const shards = integerArgument('--shards', flags.shards, 1, SHARDS_MAX);
   let logLevel: string;
   try {
     logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
@@ -58,7 +58,7 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
 }
 
 function parsePortBase(name: string, value: string): number {
-  return parseInteger(name, value, 0, 65_536 - NODES_MAX);
+  return integerArgument(name, value, 0, 65_536 - NODES_MAX);
 }
 
 /**
@@ -70,10 +70,10 @@ type SettingParser = (value: string, io: Io) => (client: Client) => Promise<stri
  * Returns the parser for a split limit: the size or load above which a shard (a key range with its own Raft group)
  * splits automatically. The value `off` removes the limit.
  */
-function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advice: string): SettingParser {
+function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType, advice: string): SettingParser {
   const parseLimit = (value: string): number => {
     try {
-      const limit = Number(kind.parse(value));
+      const limit = Number(optionType.parse(value));
       if (!isSplitLimit(limit)) throw new Error('is too large');
       return limit;
     } catch (error) {
@@ -93,7 +93,7 @@ function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advic
 /** The cluster-wide settings, by their names in `eraft cluster set`. */
 const SETTINGS = {
   replicas: (value, io) => {
-    const count = parseOddCount('replicas', value);
+    const count = oddCountArgument('replicas', value);
     return async ({ cluster }) => {
       const configuration = await cluster.setReplicas(count);
       await write(
@@ -128,7 +128,7 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
     )
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
-  withClientFlags(command.command('set'))
+  addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
     .argument('<value>')
     .description('change a setting of a running cluster')

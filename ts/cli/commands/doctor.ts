@@ -12,12 +12,12 @@ import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io, write } from '../io.js';
 import {
+  addClientFlags,
   type ClientFlags,
   resolveEndpoints,
   resolveTimeout,
   resolveTls,
   resolveToken,
-  withClientFlags,
 } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
@@ -117,7 +117,7 @@ async function doctor(flags: DoctorFlags, io: Io): Promise<ExitCode> {
 }
 
 export function addDoctorCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withClientFlags(
+  addClientFlags(
     program.command('doctor').description('diagnose the cluster and suggest fixes; exits with 1 if it finds a problem'),
   )
     .option('--json', 'print JSON')

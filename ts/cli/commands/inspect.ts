@@ -31,17 +31,17 @@ function formatFields(fields: readonly Field[], indent = ''): string {
  * Formats the members of a hex-encoded Raft configuration as `node id=directory id` pairs. A `-` means that no
  * directory id is recorded yet.
  */
-function formatMembers(conf: string): string {
-  if (conf === '') return 'not recorded';
-  const labels = [...decodeGroupConf(Buffer.from(conf, 'hex')).members].map(
+function formatMembers(confHex: string): string {
+  if (confHex === '') return 'not recorded';
+  const labels = [...decodeGroupConf(Buffer.from(confHex, 'hex')).members].map(
     ([id, { uid, role }]) => `${nodeOf(id)}=${uid ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
   );
   return labels.join(', ');
 }
 
 /** Formats the feature level that is stored in a hex-encoded configuration. */
-function formatFeatureLevel(conf: string): string {
-  return conf === '' ? 'not recorded' : String(decodeGroupConf(Buffer.from(conf, 'hex')).level.number);
+function formatFeatureLevel(confHex: string): string {
+  return confHex === '' ? 'not recorded' : String(decodeGroupConf(Buffer.from(confHex, 'hex')).level.number);
 }
 
 /**
@@ -49,12 +49,12 @@ function formatFeatureLevel(conf: string): string {
  * holds only cluster metadata.
  */
 export function backupTotals(
-  shards: readonly InspectedSnapshot[],
+  snapshots: readonly InspectedSnapshot[],
 ): Record<'count' | 'keys' | 'bytes' | 'revision', number> {
-  const sum = (select: (shard: InspectedSnapshot) => number): number =>
-    shards.reduce((total, item) => total + select(item), 0);
-  const revision = Math.max(...shards.map((shard) => shard.revision));
-  const count = shards.filter(({ system }) => !system).length;
+  const sum = (select: (snapshot: InspectedSnapshot) => number): number =>
+    snapshots.reduce((total, snapshot) => total + select(snapshot), 0);
+  const revision = Math.max(...snapshots.map((snapshot) => snapshot.revision));
+  const count = snapshots.filter(({ system }) => !system).length;
   return { count, keys: sum(({ keys, system }) => (system ? 0 : keys)), bytes: sum(({ bytes }) => bytes), revision };
 }
 
@@ -81,25 +81,25 @@ function incompleteFields(missingRanges = ''): Field[] {
   return missingRanges === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missingRanges}`]];
 }
 
-function snapshotFields(item: InspectedSnapshot): Field[] {
+function snapshotFields(snapshot: InspectedSnapshot): Field[] {
   return [
-    ['snapshot', item.id],
-    ...rangeFields(item),
-    ['format', item.version],
-    ['cluster', item.cluster || 'no id assigned yet'],
-    ['bootstrap id', item.bootstrapId],
-    ['index, term', `${item.index}, ${item.term}`],
-    ['revision', item.revision],
-    ['keys, sessions', `${item.keys}, ${item.sessions}`],
-    ['largest value', `${item.largestValueBytes} bytes`],
-    ['members', formatMembers(item.conf)],
-    ['feature level', formatFeatureLevel(item.conf)],
-    ['file', `${item.bytes} bytes, ${item.chunks} chunks; ${item.rawBytes} bytes uncompressed`],
+    ['snapshot', snapshot.id],
+    ...rangeFields(snapshot),
+    ['format', snapshot.version],
+    ['cluster', snapshot.cluster || 'no id assigned yet'],
+    ['bootstrap id', snapshot.bootstrapId],
+    ['index, term', `${snapshot.index}, ${snapshot.term}`],
+    ['revision', snapshot.revision],
+    ['keys, sessions', `${snapshot.keys}, ${snapshot.sessions}`],
+    ['largest value', `${snapshot.largestValueBytes} bytes`],
+    ['members', formatMembers(snapshot.conf)],
+    ['feature level', formatFeatureLevel(snapshot.conf)],
+    ['file', `${snapshot.bytes} bytes, ${snapshot.chunks} chunks; ${snapshot.rawBytes} bytes uncompressed`],
   ];
 }
 
-function formatLog(item: InspectedLog, indent: string): string {
-  const groups = item.groups.map((group) =>
+function formatLog(log: InspectedLog, indent: string): string {
+  const groupTexts = log.groups.map((group) =>
     formatFields(
       [
         ['group', group.group],
@@ -114,42 +114,45 @@ function formatLog(item: InspectedLog, indent: string): string {
       `${indent}  `,
     ),
   );
-  return `${indent}log: ${item.segments} files, ${item.bytes} bytes\n${groups.join('')}`;
+  return `${indent}log: ${log.segments} files, ${log.bytes} bytes\n${groupTexts.join('')}`;
 }
 
 function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
   if (groups === null) return '  store: never flushed; all data is in the log\n';
-  const text = groups.map((item) =>
+  const groupTexts = groups.map((group) =>
     formatFields(
       [
-        ['group', item.group],
-        ['cluster', item.cluster || 'no id assigned yet'],
-        ['index, term', `${item.index}, ${item.term}`],
-        ['revision', item.revision],
-        ['keys, sessions', `${item.keys}, ${item.sessions}`],
-        ['bytes', item.bytes],
+        ['group', group.group],
+        ['cluster', group.cluster || 'no id assigned yet'],
+        ['index, term', `${group.index}, ${group.term}`],
+        ['revision', group.revision],
+        ['keys, sessions', `${group.keys}, ${group.sessions}`],
+        ['bytes', group.bytes],
       ],
       '    ',
     ),
   );
-  return `  store (as of the last flush):\n${text.join('')}`;
+  return `  store (as of the last flush):\n${groupTexts.join('')}`;
 }
 
 /** Formats the result as text. `--json` prints more fields. */
-function formatInspected(item: InspectionResult): string {
-  if (item.kind === 'snapshot') return formatFields([...snapshotFields(item), ...incompleteFields(item.missingRanges)]);
-  if (item.kind === 'backup') return formatBackup(item);
-  if (item.kind === 'log') return formatLog(item, '');
+function formatInspected(result: InspectionResult): string {
+  if (result.kind === 'snapshot')
+    return formatFields([...snapshotFields(result), ...incompleteFields(result.missingRanges)]);
+  if (result.kind === 'backup') return formatBackup(result);
+  if (result.kind === 'log') return formatLog(result, '');
   const header = formatFields([
-    ['data directory of node', item.nodeId],
-    ['bootstrap id', item.bootstrapId],
-    ['directory id', item.uid],
-    ['has voted or acknowledged entries', item.uninitialized ? 'no' : 'yes'],
-    ...(item.backup === undefined ? [] : [['restored or recovered from', item.backup] as const]),
+    ['data directory of node', result.nodeId],
+    ['bootstrap id', result.bootstrapId],
+    ['directory id', result.uid],
+    ['has voted or acknowledged entries', result.uninitialized ? 'no' : 'yes'],
+    ...(result.backup === undefined ? [] : [['restored or recovered from', result.backup] as const]),
   ]);
-  const log = item.log === undefined ? '  log: none\n' : formatLog(item.log, '  ');
-  const snapshots = item.snapshots.map((snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`);
-  return `${header}${log}${formatStore(item.store)}${snapshots.join('')}`;
+  const log = result.log === undefined ? '  log: none\n' : formatLog(result.log, '  ');
+  const snapshots = result.snapshots.map(
+    (snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`,
+  );
+  return `${header}${log}${formatStore(result.store)}${snapshots.join('')}`;
 }
 
 interface InspectFlags {

@@ -9,11 +9,11 @@ import { EXIT } from '../exit.js';
 import { formatTable, type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import {
+  addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
-  parseInteger,
-  parseOddCount,
-  withClientFlags,
+  integerArgument,
+  oddCountArgument,
 } from './client-options.js';
 
 interface NodeFlags extends ClientFlags {
@@ -43,7 +43,7 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
 }
 
 export function addNodeCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  const node = program
+  const nodeCommand = program
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
   /**
@@ -60,7 +60,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     parseArguments: ArgumentParser,
     timeoutMs = DEFAULT_TIMEOUT_MS,
   ): void => {
-    const command = withClientFlags(node.command(usage).description(description), timeoutMs).option(
+    const command = addClientFlags(nodeCommand.command(usage).description(description), timeoutMs).option(
       '--json',
       'print JSON',
     );
@@ -77,7 +77,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
       }),
     );
   };
-  const parseNodeId = (name: string, argument = ''): number => parseInteger(name, argument, 1, UINT32_MAX);
+  const parseNodeId = (name: string, argument = ''): number => integerArgument(name, argument, 1, UINT32_MAX);
   const list: ArgumentParser = () => ({ execute: (client) => client.cluster.nodes() });
   const remove: ArgumentParser = (argument) => {
     const id = parseNodeId('<id>', argument);
@@ -92,7 +92,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     return { execute: (client) => client.cluster.lead(id) };
   };
   const setVoters: ArgumentParser = (argument = '') => {
-    const count = parseOddCount('<count>', argument);
+    const count = oddCountArgument('<count>', argument);
     const warning = (voters: number): string =>
       voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : '';
     return { execute: (client) => client.cluster.setVoters(count), warning };

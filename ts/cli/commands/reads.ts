@@ -6,17 +6,17 @@ import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
+  addClientFlags,
+  addRangeFlags,
   type ClientFlags,
   type EncodingFlags,
   explainForbiddenRange,
-  parseInteger,
-  parseKey,
-  parseOutputEncoding,
-  parseRange,
+  integerArgument,
+  keyFromArgument,
+  outputEncodingFromOptions,
   type RangeFlags,
+  rangeFromOptions,
   withClient,
-  withClientFlags,
-  withRangeFlags,
 } from './client-options.js';
 
 interface ReadFlags extends ClientFlags, EncodingFlags {
@@ -31,8 +31,8 @@ interface ScanFlags extends ReadFlags, RangeFlags {
   readonly snapshot?: boolean;
 }
 
-function withReadFlags(command: Command): Command {
-  return withClientFlags(command)
+function addReadFlags(command: Command): Command {
+  return addClientFlags(command)
     .option(
       '--consistency <kind>',
       'linearizable reads the latest data; stale reads the local copy on the contacted node',
@@ -56,9 +56,9 @@ function parseReadOptions({ consistency }: ReadFlags): ReadOptions {
 }
 
 async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode> {
-  const encoding = parseOutputEncoding(flags);
+  const encoding = outputEncodingFromOptions(flags);
   const options = parseReadOptions(flags);
-  const key = parseKey(keyText, flags.hexKey);
+  const key = keyFromArgument(keyText, flags.hexKey);
   const entry = await withClient(flags, io, (client) => client.getEntry(key, options));
   if (entry === undefined) {
     await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist\n`);
@@ -77,8 +77,8 @@ async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode>
 }
 
 function parseScanOptions(flags: ScanFlags): ScanOptions {
-  const options: ScanOptions = { ...parseReadOptions(flags), ...parseRange(flags) };
-  if (flags.limit !== undefined) options.limit = parseInteger('--limit', flags.limit, 1);
+  const options: ScanOptions = { ...parseReadOptions(flags), ...rangeFromOptions(flags) };
+  if (flags.limit !== undefined) options.limit = integerArgument('--limit', flags.limit, 1);
   if (flags.reverse === true) options.reverse = true;
   if (flags.keysOnly === true) options.keysOnly = true;
   if (flags.snapshot === true) options.snapshot = true;
@@ -90,7 +90,7 @@ function parseScanOptions(flags: ScanFlags): ScanOptions {
  * contains them.
  */
 async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
-  const encoding = parseOutputEncoding(flags);
+  const encoding = outputEncodingFromOptions(flags);
   const options = parseScanOptions(flags);
   const formatBytes = (bytes: Uint8Array): string =>
     Buffer.from(bytes).toString(encoding === 'text' || encoding === 'json' ? 'utf8' : encoding);
@@ -113,10 +113,10 @@ async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
 }
 
 export function addReadCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withReadFlags(
+  addReadFlags(
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
   ).action((key: string, flags: ReadFlags) => run(() => get(key, flags, io)));
-  withRangeFlags(withReadFlags(program.command('scan').description('print keys and values, sorted by key')))
+  addRangeFlags(addReadFlags(program.command('scan').description('print keys and values, sorted by key')))
     .option('--limit <number>', 'print at most this many entries')
     .option('--reverse', 'scan in descending key order')
     .option('--keys-only', 'omit the values')

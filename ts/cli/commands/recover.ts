@@ -25,7 +25,7 @@ function formatSurvivor(dir: string, survivor: Survivor): string {
   const others = survivor.peers.map(
     ({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`,
   );
-  const lines = [
+  const rows = [
     ['directory', dir],
     ['cluster', survivor.clusterId || 'unknown'],
     ['node', `${survivor.id} (${survivor.role})`],
@@ -33,13 +33,13 @@ function formatSurvivor(dir: string, survivor: Survivor): string {
     ['last written', survivor.lastWritten?.toISOString() ?? 'unknown'],
     ['last term', survivor.lastTerm],
     ['last index', `${survivor.lastIndex}, known to be committed up to ${survivor.committedIndex}`],
-    ...(survivor.shards.length < 2 ? [] : survivor.shards.map(shardLine)),
+    ...(survivor.shards.length < 2 ? [] : survivor.shards.map(shardRow)),
     ...survivor.problems.map((problem) => ['PROBLEM', problem]),
   ];
-  return lines.map(([name, value]) => `${String(name).padEnd(14)}${value}\n`).join('');
+  return rows.map(([name, value]) => `${String(name).padEnd(14)}${value}\n`).join('');
 }
 
-function shardLine({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, string] {
+function shardRow({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, string] {
   return [`shard ${id}`, `from ${formatKey(start)}, last term ${lastTerm}, last index ${lastIndex}`];
 }
 

@@ -48,8 +48,8 @@ function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): Restore
       'restore and start the first node, then let this node join with an empty data directory',
     );
   const id = settingValue<number>('id');
-  const peers = Object.keys(settingValue<Peers | undefined>('peers') ?? {}).map(Number);
-  const nodeIds = peers.length === 0 ? [id] : peers;
+  const peerIds = Object.keys(settingValue<Peers | undefined>('peers') ?? {}).map(Number);
+  const nodeIds = peerIds.length === 0 ? [id] : peerIds;
   if (nodeIds.includes(id))
     return {
       dataDir: settingValue('dataDir'),
@@ -80,8 +80,8 @@ async function verifyBackup(file: string): Promise<readonly InspectedSnapshot[]>
  *
  * @throws EraftError ERAFT_VERSION if this version supports no such level.
  */
-function chooseFeatureLevel(shards: readonly InspectedSnapshot[]): FeatureLevel {
-  const confs = shards.map(({ conf }) => conf).filter((conf) => conf !== '');
+function chooseFeatureLevel(snapshots: readonly InspectedSnapshot[]): FeatureLevel {
+  const confs = snapshots.map(({ conf }) => conf).filter((conf) => conf !== '');
   const levels = confs.map((conf) => decodeGroupConf(Buffer.from(conf, 'hex')).level);
   const required = levels.reduce((a, b) => (b.number > a.number ? b : a), BUILD.levels[0]);
   const level = BUILD.levels.find(({ number }) => number >= required.number);
@@ -120,9 +120,9 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
       'save it to a file first',
     );
   const path = resolveRealPath(file);
-  const shards = await verifyBackup(path);
+  const snapshots = await verifyBackup(path);
   const { restoreDataDir } = await import('../../storage/offline-tools.js');
-  const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(shards)));
+  const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(snapshots)));
   const dir = resolveRealPath(target.dataDir);
   await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch(
     (error: unknown) => {
@@ -131,7 +131,7 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
   );
   const otherNodesHint =
     target.nodeIds.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
-  const { keys, revision } = backupTotals(shards);
+  const { keys, revision } = backupTotals(snapshots);
   await write(
     io.stdout,
     `restored ${keys} keys, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${otherNodesHint}\n`,

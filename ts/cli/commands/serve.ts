@@ -48,10 +48,10 @@ export function addServeCommand(program: Command, io: Io, run: (action: CommandA
       new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp(),
     );
   for (const { name, type, description, group, default: defaultValue } of OPTIONS) {
-    const text = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
+    const helpText = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
     const flag = new Flag(
       `${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`,
-      text,
+      helpText,
     );
     if (type.repeatable === true)
       flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));

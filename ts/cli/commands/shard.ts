@@ -13,7 +13,13 @@ import { EXIT, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
-import { type ClientFlags, DEFAULT_TIMEOUT_MS, parseInteger, parseKey, withClientFlags } from './client-options.js';
+import {
+  addClientFlags,
+  type ClientFlags,
+  DEFAULT_TIMEOUT_MS,
+  integerArgument,
+  keyFromArgument,
+} from './client-options.js';
 
 interface ShardFlags extends ClientFlags {
   readonly json?: boolean;
@@ -22,7 +28,7 @@ interface ShardFlags extends ClientFlags {
   readonly force?: boolean;
 }
 
-const parseId = (name: string, argument: string): number => parseInteger(name, argument, 1, UINT32_MAX);
+const parseId = (name: string, argument: string): number => integerArgument(name, argument, 1, UINT32_MAX);
 
 /** Returns a warning if an operator has pinned the shard to fewer than three nodes. */
 function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
@@ -47,7 +53,7 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
 }
 
 export function addShardCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  const shard = program.command('shard').description('list and split shards, and control their placement');
+  const shardCommand = program.command('shard').description('list and split shards, and control their placement');
   /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
   type ArgumentParser = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
   const addSubcommand = (
@@ -56,7 +62,7 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     parseArguments: ArgumentParser,
     timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS,
   ): Command => {
-    const command = withClientFlags(shard.command(usage).description(description), timeoutMs).option(
+    const command = addClientFlags(shardCommand.command(usage).description(description), timeoutMs).option(
       '--json',
       'print JSON',
     );
@@ -73,11 +79,11 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     );
   };
   const list: ArgumentParser = ({ at }) => {
-    const number = at === undefined ? undefined : parseInteger('--at', at, 1);
-    return (client) => client.cluster.shards({ at: number });
+    const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
+    return (client) => client.cluster.shards({ at: configurationNumber });
   };
   const split: ArgumentParser = ({ hexKey }, [argument = '']) => {
-    const key = parseKey(argument, hexKey);
+    const key = keyFromArgument(argument, hexKey);
     return (client) => client.cluster.split(key);
   };
   const move: ArgumentParser = ({ force }, [argument = '', ...nodes]) => {

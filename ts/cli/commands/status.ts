@@ -13,13 +13,13 @@ import type { HttpGetOptions } from '../http-get.js';
 import { formatBytes, formatTable, type Io, write } from '../io.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
 import {
+  addClientFlags,
   type ClientFlags,
   resolveEndpoints,
   resolveTimeout,
   resolveTls,
   resolveToken,
   withClient,
-  withClientFlags,
 } from './client-options.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
@@ -91,8 +91,8 @@ function statusWarnings(status: ClusterStatus): string[] {
  * Returns whether any of the nodes reports a connection to node `id`. The `reachable` field alone is not enough,
  * because it is the view of the one node that produced the status.
  */
-function isConnectedToAnyNode(id: number, replicas: readonly NodeStatus[]): boolean {
-  return replicas.some(({ peers = [] }) => peers.some((peer) => peer.id === id && peer.connected));
+function isConnectedToAnyNode(id: number, nodes: readonly NodeStatus[]): boolean {
+  return nodes.some(({ peers = [] }) => peers.some((peer) => peer.id === id && peer.connected));
 }
 
 function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
@@ -158,7 +158,7 @@ function shardLines({ shards = [], shardCount = 0, nodes }: ClusterStatus): stri
   ];
 }
 
-function limitLines({ shards, splitLimits }: ClusterStatus): string[] {
+function splitLimitLines({ shards, splitLimits }: ClusterStatus): string[] {
   return shards && splitLimits ? [formatSplitLimits(splitLimits)] : [];
 }
 
@@ -169,7 +169,7 @@ export function formatStatus(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...shardLines(status), ...limitLines(status)].join('\n')}\n`;
+  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
 }
 
 /**
@@ -236,7 +236,7 @@ async function status(flags: StatusFlags, io: Io): Promise<ExitCode> {
 }
 
 export function addStatusCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withClientFlags(program.command('status').description('show the role and replication progress of every node'))
+  addClientFlags(program.command('status').description('show the role and replication progress of every node'))
     .option('--json', 'print JSON')
     .action((flags: StatusFlags) => run(() => status(flags, io)));
 }

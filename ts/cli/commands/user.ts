@@ -4,7 +4,7 @@ import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } 
 import type { CommandAction } from '../exit.js';
 import { EXIT, UsageError } from '../exit.js';
 import { formatTable, type Io, write } from '../io.js';
-import { type ClientFlags, parseInteger, withClient, withClientFlags } from './client-options.js';
+import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
 
 /** For each per-user limit, its flag and the description of its unit. */
 const QUOTA_FLAGS = {
@@ -38,7 +38,7 @@ interface CommandOutput {
 /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
 type ArgumentParser = (flags: UserFlags, name: string, id: string) => (users: Users) => Promise<CommandOutput>;
 
-function withPermissionFlags(command: Command): Command {
+function addPermissionFlags(command: Command): Command {
   const collect = (prefix: string, previous: string[] = []): string[] => [...previous, prefix];
   command
     .option(
@@ -65,7 +65,7 @@ function parsePermissions(flags: UserFlags): Rights {
     );
   const limits = Object.entries(QUOTA_FLAGS).flatMap(([name, [flag]]) => {
     const text = flags[name as keyof typeof QUOTA_FLAGS];
-    return text === undefined ? [] : [[name, parseInteger(flag, text, 1)]];
+    return text === undefined ? [] : [[name, integerArgument(flag, text, 1)]];
   });
   return { read, write, monitor, admin, certificate, limits: Object.fromEntries(limits) };
 }
@@ -97,12 +97,15 @@ function formatToken({ id, expiresAt }: TokenInfo): string {
 function formatUsers(users: readonly User[]): string {
   const rows = users.map((user) => {
     const roles = (['admin', 'monitor'] as const).filter((role) => user[role]);
-    const keys = (['write', 'read'] as const).flatMap((right) =>
-      user[right].map((prefix) => `${right} ${JSON.stringify(prefix)}`),
+    const prefixPermissions = (['write', 'read'] as const).flatMap((access) =>
+      user[access].map((prefix) => `${access} ${JSON.stringify(prefix)}`),
     );
     const limits = Object.entries(user.limits).map((limit) => limit.join('='));
     const credentials = [...(user.certificate ? ['certificate'] : []), ...user.tokens.map(formatToken)];
-    return [user.name, ...[[...roles, ...keys], limits, credentials].map((cell) => cell.join(', ') || '-')];
+    return [
+      user.name,
+      ...[[...roles, ...prefixPermissions], limits, credentials].map((cell) => cell.join(', ') || '-'),
+    ];
   });
   return `${formatTable([['name', 'permissions', 'quotas', 'tokens'], ...rows]).join('\n')}\n`;
 }
@@ -163,9 +166,12 @@ const remove: ArgumentParser = (_, name) => (users) =>
 const whoami: ArgumentParser = () => (users) => users.whoami().then(whoamiOutput);
 
 export function addUserCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  const user = program.command('user').description('manage users, their permissions and their tokens');
+  const userCommand = program.command('user').description('manage users, their permissions and their tokens');
   const addSubcommand = (usage: string, description: string, parseArguments: ArgumentParser): Command => {
-    const subcommand = withClientFlags(user.command(usage).description(description)).option('--json', 'print JSON');
+    const subcommand = addClientFlags(userCommand.command(usage).description(description)).option(
+      '--json',
+      'print JSON',
+    );
     return subcommand.action(() =>
       run(async () => {
         const flags = subcommand.opts<UserFlags>();
@@ -178,10 +184,10 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
     );
   };
   addSubcommand('list', 'list all users', list);
-  withPermissionFlags(
+  addPermissionFlags(
     addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add),
   ).option(...EXPIRES_OPTION);
-  withPermissionFlags(
+  addPermissionFlags(
     addSubcommand('set <name>', 'replace all permissions and quotas of a user; its tokens remain valid', set),
   );
   addSubcommand('token <name>', 'issue and print an additional token for a user', token)

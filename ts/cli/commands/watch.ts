@@ -8,17 +8,17 @@ import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
+  addClientFlags,
+  addRangeFlags,
   type ClientFlags,
   type EncodingFlags,
   explainForbiddenRange,
+  keyFromArgument,
   type OutputEncoding,
-  parseKey,
-  parseOutputEncoding,
-  parseRange,
+  outputEncodingFromOptions,
   type RangeFlags,
+  rangeFromOptions,
   withClient,
-  withClientFlags,
-  withRangeFlags,
 } from './client-options.js';
 
 interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
@@ -51,9 +51,9 @@ function reportOutages(client: Client, { stderr }: Io): void {
 }
 
 async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promise<ExitCode> {
-  const encoding = parseOutputEncoding(flags);
-  const options: WatchOptions = { ...parseRange(flags), initial: flags.initial, cursor: flags.cursor };
-  if (key !== undefined) options.key = parseKey(key, flags.hexKey);
+  const encoding = outputEncodingFromOptions(flags);
+  const options: WatchOptions = { ...rangeFromOptions(flags), initial: flags.initial, cursor: flags.cursor };
+  if (key !== undefined) options.key = keyFromArgument(key, flags.hexKey);
   await withClient(flags, io, async (client) => {
     reportOutages(client, io);
     try {
@@ -81,7 +81,7 @@ function formatBatch(
 }
 
 export function addWatchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  withRangeFlags(withClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
+  addRangeFlags(addClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
     .description('print changes as they happen, until Ctrl-C')
     .option('--initial', "first print the current keys and values, followed by 'ready'")
     .option('--cursor <cursor>', 'resume after this cursor, taken from earlier --json output')

@@ -5,7 +5,14 @@ import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, parseInteger, parseKey, readValue, withClient, withClientFlags } from './client-options.js';
+import {
+  addClientFlags,
+  type ClientFlags,
+  integerArgument,
+  keyFromArgument,
+  readValue,
+  withClient,
+} from './client-options.js';
 
 interface WriteFlags extends ClientFlags {
   readonly json?: boolean;
@@ -32,11 +39,11 @@ async function printResult(
 }
 
 function parseTtl({ ttlMs }: WriteFlags): TtlOptions {
-  return { ttlMs: ttlMs === undefined ? undefined : parseInteger('--ttl-ms', ttlMs, 1) };
+  return { ttlMs: ttlMs === undefined ? undefined : integerArgument('--ttl-ms', ttlMs, 1) };
 }
 
 async function put(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
+  const key = keyFromArgument(keyText, flags.hexKey);
   const bytes = await readValue(value, flags.file, io);
   const { revision } = await withClient(flags, io, (client) => client.put(key, bytes, parseTtl(flags)));
   await printResult(io, flags, { revision }, `revision ${revision}`);
@@ -44,7 +51,7 @@ async function put(keyText: string, value: string | undefined, flags: WriteFlags
 }
 
 async function append(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
+  const key = keyFromArgument(keyText, flags.hexKey);
   const bytes = await readValue(value, flags.file, io);
   const { revision, length } = await withClient(flags, io, (client) => client.append(key, bytes));
   await printResult(io, flags, { revision, length }, `revision ${revision}, ${length} bytes`);
@@ -52,23 +59,23 @@ async function append(keyText: string, value: string | undefined, flags: WriteFl
 }
 
 async function remove(keyText: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
+  const key = keyFromArgument(keyText, flags.hexKey);
   const { revision } = await withClient(flags, io, (client) => client.delete(key));
   await printResult(io, flags, { revision }, `revision ${revision}`);
   return EXIT.ok;
 }
 
 async function increment(keyText: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
-  const delta = by === undefined ? 1 : parseInteger('<by>', by, Number.MIN_SAFE_INTEGER);
+  const key = keyFromArgument(keyText, flags.hexKey);
+  const delta = by === undefined ? 1 : integerArgument('<by>', by, Number.MIN_SAFE_INTEGER);
   const { revision, value } = await withClient(flags, io, (client) => client.increment(key, delta, parseTtl(flags)));
   await printResult(io, flags, { revision, value }, String(value));
   return EXIT.ok;
 }
 
 async function touch(keyText: string, ms: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
-  const ttlMs = ms === 'never' ? null : parseInteger('<ms>', ms, 1);
+  const key = keyFromArgument(keyText, flags.hexKey);
+  const ttlMs = ms === 'never' ? null : integerArgument('<ms>', ms, 1);
   const ok = await withClient(flags, io, (client) => client.touch(key, ttlMs));
   const expiryText = ttlMs === null ? 'does not expire' : `expires in ${ttlMs} ms`;
   await printResult(io, flags, { ok }, ok ? expiryText : 'not changed: the key does not exist');
@@ -79,7 +86,7 @@ async function touch(keyText: string, ms: string, flags: WriteFlags, io: Io): Pr
 function parseCondition(key: string | Uint8Array, flags: CasFlags): Condition {
   const conditions: Condition[] = [];
   if (flags.ifRevision !== undefined)
-    conditions.push({ key, revision: parseInteger('--if-revision', flags.ifRevision, 0) });
+    conditions.push({ key, revision: integerArgument('--if-revision', flags.ifRevision, 0) });
   if (flags.ifValue !== undefined) conditions.push({ key, value: flags.ifValue });
   if (flags.ifAbsent === true) conditions.push({ key, exists: false });
   if (flags.ifPresent === true) conditions.push({ key, exists: true });
@@ -93,7 +100,7 @@ function parseCondition(key: string | Uint8Array, flags: CasFlags): Condition {
 }
 
 async function compareAndSwap(keyText: string, value: string | undefined, flags: CasFlags, io: Io): Promise<ExitCode> {
-  const key = parseKey(keyText, flags.hexKey);
+  const key = keyFromArgument(keyText, flags.hexKey);
   const condition = parseCondition(key, flags);
   const bytes = await readValue(value, flags.file, io);
   const result = await withClient(flags, io, (client) => client.compareAndSwap(condition, bytes, parseTtl(flags)));
@@ -109,42 +116,39 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
 }
 
 /** @param hasValue - True if the command takes a value, which can then also be read from a file. */
-function withWriteFlags(command: Command, hasValue: boolean): Command {
-  withClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
+function addWriteFlags(command: Command, hasValue: boolean): Command {
+  addClientFlags(command).option('--json', 'print JSON').option('--hex-key', 'parse the key as hexadecimal');
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
 export function addWriteCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const valueHelp = "the value, or '-' for standard input";
   const ttlHelp = 'the key expires after this many milliseconds';
-  withWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), true)
     .description('set the value of a key')
     .option('--ttl-ms <ms>', ttlHelp)
     .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
       run(() => put(key, valueText, flags, io)),
     );
-  withWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), true)
     .description('append to the value of a key')
     .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
       run(() => append(key, valueText, flags, io)),
     );
-  withWriteFlags(program.command('delete').argument('<key>'), false)
+  addWriteFlags(program.command('delete').argument('<key>'), false)
     .description('delete a key; succeeds even if the key does not exist')
     .action((key: string, flags: WriteFlags) => run(() => remove(key, flags, io)));
-  withWriteFlags(
+  addWriteFlags(
     program.command('increment').argument('<key>').argument('[by]', 'the integer to add; may be negative (default 1)'),
     false,
   )
     .description('add to the integer stored at a key and print the result')
     .option('--ttl-ms <ms>', `${ttlHelp}, unless it already has a TTL`)
     .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
-  withWriteFlags(
-    program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"),
-    false,
-  )
+  addWriteFlags(program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"), false)
     .description('set when a key expires; exit code 4 if it does not exist')
     .action((key: string, ms: string, flags: WriteFlags) => run(() => touch(key, ms, flags, io)));
-  withWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), true)
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
     .option('--if-value <value>', 'only if the key has this value')

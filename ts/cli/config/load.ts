@@ -28,7 +28,7 @@ export interface SettingSources {
 
 /** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
 export function loadSettings(sources: SettingSources): Settings {
-  const file = sources.file === undefined ? {} : readConfigFile(sources.file);
+  const fileValues = sources.file === undefined ? {} : readConfigFile(sources.file);
   const settings = new Map<string, Setting>();
   for (const option of OPTIONS) {
     const { name } = option;
@@ -37,7 +37,7 @@ export function loadSettings(sources: SettingSources): Settings {
     if (fromFlag !== undefined) settings.set(name, parseSetting(option, fromFlag, `flag ${flagName(name)}`));
     else if (fromEnvironment !== undefined)
       settings.set(name, parseSetting(option, fromEnvironment, `environment ${environmentVariableName(name)}`));
-    else if (name in file) settings.set(name, parseSetting(option, file[name], `file ${sources.file}`));
+    else if (name in fileValues) settings.set(name, parseSetting(option, fileValues[name], `file ${sources.file}`));
     else settings.set(name, { option, value: option.default, source: 'default' });
   }
   return settings;

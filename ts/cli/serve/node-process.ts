@@ -43,11 +43,11 @@ export async function runNode(
   const context: LogContext = {};
   const logger = openLogger(config.logLevel, config.logFormat, context, config.logRepeatsMax);
   for (const warning of warnings) logger.warn(warning);
-  const stop = stopRequested(supervisorPipe);
+  const stopRequest = waitForStopRequest(supervisorPipe);
   const dataDir = resolve(config.dataDir);
   // A new data directory is logged explicitly, because it may indicate a wrong path or an unmounted disk.
   const isNew = !existsSync(join(dataDir, 'identity'));
-  if (!(await waitUntilHostResolves(config.listen.host, logger, stop))) return EXIT.ok;
+  if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
   const pollMicros = resolvePollMicros(config);
   const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
   context.node = node.id;
@@ -68,8 +68,8 @@ export async function runNode(
   });
   if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
   // A string is the reason for a stop request. Anything else is the error with which the node failed.
-  const stopCause = await Promise.race([stop, failed]).then((cause) =>
-    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stop : cause,
+  const stopCause = await Promise.race([stopRequest, failed]).then((cause) =>
+    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stopRequest : cause,
   );
   if (typeof stopCause !== 'string') {
     logger.error('the node has failed and is stopping', { error: stopCause });
@@ -183,7 +183,7 @@ function createJoinCallback(
  * Resolves with the reason for the first stop request. Later signals are ignored, because shutdown has its own
  * deadline.
  */
-function stopRequested(supervisorPipe: Readable | undefined): Promise<string> {
+function waitForStopRequest(supervisorPipe: Readable | undefined): Promise<string> {
   return new Promise((settle) => {
     for (const signal of stopSignals()) process.on(signal, () => settle(signal));
     if (supervisorPipe === undefined) return;

@@ -13,7 +13,7 @@ import {
 } from '../../proto/backup-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_OPTION_NAMES, parseSignal, parseTimeout, validateOptionNames } from '../options.js';
+import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { SingleRequests } from '../single-request.js';
 
@@ -117,8 +117,8 @@ export type SendAdminRequest = <T>(
  */
 export function createAdminSender(deps: AdminDeps, options: CallOptions | undefined): SendAdminRequest {
   validateOptionNames('this call', options, CALL_OPTION_NAMES);
-  const signal = parseSignal(options);
-  const timeoutMs = parseTimeout(options?.timeoutMs, deps.timeoutMs);
+  const signal = validateSignal(options);
+  const timeoutMs = validateTimeout(options?.timeoutMs, deps.timeoutMs);
   return async (description, kind, responseKind, frame, decode) => {
     deps.assertOpen();
     const deadline = deps.clock.now() + timeoutMs;

@@ -1,5 +1,5 @@
 // One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
-// parallel. cross-shard-reader.ts repeats rounds until it has a consistent result.
+// parallel. cross-shard-reads.ts repeats rounds until it has a consistent result.
 import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';

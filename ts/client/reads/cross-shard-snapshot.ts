@@ -7,10 +7,10 @@ import {
   type CrossShardSnapshot,
   compareByFirstKey,
   decodeCrossShardSnapshot,
-  decodeRange,
   encodeCrossShardSnapshotRequest,
   findShardForKey,
   type HexKeyRange,
+  rangeFromHex,
   toHex,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
@@ -48,7 +48,7 @@ export class CrossShardSnapshotHandle {
     // A `neighbor` of 0 stops nodes from rejecting requests after a split: the snapshot keeps its original ranges.
     this.#shards = shards.map((entry) => ({
       ...entry,
-      shard: { ...decodeRange(entry), group: entry.group, neighbor: 0 },
+      shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },
     }));
     this.#unpin = channel.pinConnection();
   }

@@ -13,7 +13,7 @@ import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import type { ReadCall } from './call.js';
 import { ShardReadCall } from './cross-shard-read.js';
-import { CrossShardReader } from './cross-shard-reader.js';
+import { CrossShardReads } from './cross-shard-reads.js';
 import {
   type ReadBacklog,
   type ReadParams,
@@ -41,7 +41,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   readonly #shardMap: ClientShardMap;
   readonly #limits: ReadLimits;
   readonly #pipelines: PipelinePool<ReadPipeline>;
-  readonly #crossShard: CrossShardReader;
+  readonly #crossShard: CrossShardReads;
   #misrouted: MisroutedReads[] = [];
   readonly #canSend = (): boolean => this.#deps.channel.isUp;
 
@@ -55,7 +55,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
       () => channel.limits.inflightBatchesMax,
       () => shardMap.onlyShard === undefined,
     );
-    this.#crossShard = new CrossShardReader(deps, shardMap, singleRequests, (...read) => this.#submitTo(...read));
+    this.#crossShard = new CrossShardReads(deps, shardMap, singleRequests, (...read) => this.#submitTo(...read));
     shardMap.onChange(() => this.#onShardMapChanged());
   }
 

@@ -16,15 +16,23 @@ import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import {
-  parseFlag,
-  parseReadMode,
-  parseSignal,
-  parseTimeout,
   READ_OPTION_NAMES,
+  resolveReadMode,
+  validateFlag,
   validateInteger,
   validateOptionNames,
+  validateSignal,
+  validateTimeout,
 } from '../options.js';
-import { BOUNDS, clampToShard, EMPTY_RANGE, parseRange, type Range, rangeAfterKey, rangeAfterShard } from '../range.js';
+import {
+  BOUNDS,
+  clampToShard,
+  EMPTY_RANGE,
+  type Range,
+  rangeAfterKey,
+  rangeAfterShard,
+  resolveRange,
+} from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
@@ -75,18 +83,18 @@ function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): 
   if (options?.limit !== undefined) validateInteger(options.limit, 'limit', 0);
   const pageBytes = options?.pageBytes ?? PAGE_BYTES_DEFAULT;
   validateInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);
-  const mode = parseReadMode(options);
+  const mode = resolveReadMode(options);
   return {
-    range: parseRange(options ?? {}),
+    range: resolveRange(options ?? {}),
     linearizable: mode.consistency === CONSISTENCY.linearizable,
     minRevision: mode.minRevision,
-    reverse: parseFlag(options?.reverse, 'reverse'),
-    keysOnly: parseFlag(options?.keysOnly, 'keysOnly'),
-    snapshot: parseFlag(options?.snapshot, 'snapshot'),
+    reverse: validateFlag(options?.reverse, 'reverse'),
+    keysOnly: validateFlag(options?.keysOnly, 'keysOnly'),
+    snapshot: validateFlag(options?.snapshot, 'snapshot'),
     limit: options?.limit ?? Number.POSITIVE_INFINITY,
     pageBytes,
-    timeoutMs: parseTimeout(options?.timeoutMs, timeoutMs),
-    signal: parseSignal(options),
+    timeoutMs: validateTimeout(options?.timeoutMs, timeoutMs),
+    signal: validateSignal(options),
   };
 }
 

@@ -5,7 +5,7 @@ const KEY_BYTES_MAX = 256;
 
 /**
  * Caches the key versions that recent cross-shard getMany calls returned. Such a call reads its keys twice and compares
- * the versions (see cross-shard-reader.ts); cached versions replace the first of these reads.
+ * the versions (see cross-shard-reads.ts); cached versions replace the first of these reads.
  */
 export class VersionCache {
   readonly #versions = new Map<string, number>();

@@ -6,8 +6,8 @@ import { onAbort } from '../abort.js';
 import { abortError } from '../call.js';
 import type { Codec } from '../codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
-import { parseFlag, parseSignal, parseTimeout, validateOptionNames } from '../options.js';
-import { BOUNDS, parseRange, type Range } from '../range.js';
+import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
+import { BOUNDS, type Range, resolveRange } from '../range.js';
 import { keyEmpty } from '../size-errors.js';
 import { isHistoryLost, isTransientError, type RawChange, type WatchDeps } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
@@ -48,13 +48,13 @@ export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: 
 
 async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<StartedWatch> {
   validateOptionNames('watch', options, OPTION_NAMES);
-  const timeoutMs = parseTimeout(options.timeoutMs, deps.timeoutMs);
+  const timeoutMs = validateTimeout(options.timeoutMs, deps.timeoutMs);
   const plan = {
     range: parseWatchRange(options),
-    initial: parseFlag(options.initial, 'initial'),
+    initial: validateFlag(options.initial, 'initial'),
     isResumed: options.cursor !== undefined,
     timeoutMs,
-    signal: parseSignal(options),
+    signal: validateSignal(options),
   };
   deps.assertOpen();
   return [
@@ -64,12 +64,12 @@ async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<
 }
 
 function parseWatchRange(options: WatchOptions): Range {
-  if (!('key' in options)) return parseRange(options);
+  if (!('key' in options)) return resolveRange(options);
   assertBytes(options.key, 'key');
   if (byteLength(options.key) === 0) throw keyEmpty();
   if (BOUNDS.some((name) => options[name] !== undefined))
     throw new TypeError('watch accepts either a key or a range, not both');
-  return parseRange({ gte: options.key, lte: options.key });
+  return resolveRange({ gte: options.key, lte: options.key });
 }
 
 async function cursorsFromNow(

@@ -202,7 +202,7 @@ export const TOUCH_DECODER: ResultDecoder = {
   },
 };
 
-export function deleteRangeDecoder(deletion: RangeDeletion): ResultDecoder {
+export function deleteRangeResultMapper(deletion: RangeDeletion): ResultDecoder {
   return {
     isBlind: false,
     deletion,

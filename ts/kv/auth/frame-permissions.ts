@@ -3,7 +3,7 @@
 import { compareBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
-import { decodeCrossShardSnapshotRequest, decodeRange } from '../../proto/cross-shard-snapshot.js';
+import { decodeCrossShardSnapshotRequest, rangeFromHex } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
@@ -48,7 +48,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     }
     case FRAME.crossShardSnapshot: {
       const request = decodeCrossShardSnapshotRequest(body);
-      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: decodeRange(range) }));
+      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: rangeFromHex(range) }));
       return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:

@@ -6,11 +6,11 @@ import { EraftError } from '../../base/errors.js';
 import {
   compareByFirstKey,
   decodeCrossShardSnapshot,
-  decodeRange,
   encodeCrossShardSnapshotRequest,
   findShardForKey,
   type HexKeyRange,
   type PinnedShard,
+  rangeFromHex,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
@@ -63,7 +63,7 @@ export async function discoverShards(
 
 function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
   const groups = new Set<number>();
-  for (const { first, end } of ranges.map(decodeRange)) {
+  for (const { first, end } of ranges.map(rangeFromHex)) {
     for (let i = shardIndexOf(map, first); ; i++) {
       const shard = map.shards[i];
       if (shard === undefined || (end.length > 0 && compareBytes(shard.start, end) >= 0)) break;

@@ -19,7 +19,7 @@ import { encodeLockRequests, PREPARE_MODE } from '../../proto/txn.js';
 import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { abortLock, type TxnLock } from './resolve.js';
-import { decodeKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
+import { readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
 
 /**
  * Above this size, further keys are locked without returning their values. Commands that need those values are not
@@ -169,7 +169,7 @@ export class LockAttempt {
       shardKeys.group,
       { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
       (result) => {
-        const readSet = decodeKeySetChunk(result);
+        const readSet = readKeySetChunk(result);
         if (readSet === undefined || this.#abortedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();
         const lock = {

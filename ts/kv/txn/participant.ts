@@ -8,7 +8,7 @@ import { decodeLockRequests, decodeTxnPayloadHeader, PREPARE_MODE } from '../../
 import type { PendingRequest } from '../pending-request.js';
 import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
-import { decodeKeySetChunk, decodeStepResult } from './steps.js';
+import { readKeySetChunk, readStepResult } from './steps.js';
 
 /** While a pause lasts, no new locks are granted. Cross-shard snapshots use this. */
 export interface LockingPause {
@@ -44,7 +44,7 @@ export class Participant {
     const lockRequest = new LockRequest(true, decodeLockRequests(value));
     this.#pendingPrepares.set(pending, lockRequest);
     pending.interceptReply = (response) => {
-      const readSet = decodeKeySetChunk(decodeStepResult(response));
+      const readSet = readKeySetChunk(readStepResult(response));
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
         this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
       else lockQueue.remove(lockRequest);
@@ -71,7 +71,7 @@ export class Participant {
   resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
     pending.interceptReply = (response) => {
-      if (count === 0 && typeof decodeStepResult(response) !== 'string') this.#releaseLock(name);
+      if (count === 0 && typeof readStepResult(response) !== 'string') this.#releaseLock(name);
       return false;
     };
     this.#deps.replica.raiseRevision(number);

@@ -13,7 +13,7 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { emptyWriteSet } from '../../proto/txn.js';
 import type { KvContext } from '../context.js';
-import { decodeKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnStep } from './steps.js';
+import { readKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnStep } from './steps.js';
 
 export interface TxnLock {
   /** The lock's unique id, as a Latin-1 string. */
@@ -47,7 +47,7 @@ export function resolveAfterDecide(
   onDone: ResolveCallback,
   chunkIndex = 0,
 ): void {
-  const writeSet = decodeKeySetChunk(result);
+  const writeSet = readKeySetChunk(result);
   if (writeSet === undefined) onDone(false);
   else
     deliverWriteSet(context, lock, writeSet, (isResolved) => {

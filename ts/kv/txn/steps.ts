@@ -49,10 +49,10 @@ export function sendStep(
 }
 
 export function stepRequester(onResult: (result: StepResult) => void): Requester {
-  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(decodeStepResult(frame))) };
+  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(readStepResult(frame))) };
 }
 
-export function decodeStepResult(frame: Uint8Array): StepResult {
+export function readStepResult(frame: Uint8Array): StepResult {
   try {
     if (frame[0] === FRAME.error)
       return decodeError(frameBody(frame)).outcome === 'not-applied' ? 'refused' : 'unknown';
@@ -71,7 +71,7 @@ export type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>
 /**
  * Decodes the read set from a prepare step, or the write set from a decide step. Returns undefined if the step failed.
  */
-export function decodeKeySetChunk(result: StepResult): KeySetChunk | undefined {
+export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
   try {
     return typeof result === 'string' ? undefined : { ...result, ...decodeTxnPayloadHeader(result.bytes) };
   } catch {

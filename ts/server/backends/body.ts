@@ -10,7 +10,7 @@ export interface BodyOptions {
   readonly requestMemory: RequestMemory;
 }
 
-export class BodyReader {
+export class BodyCollector {
   /** Resolves with the complete body. Rejects with the errors listed at `BackendRequest.body`. */
   readonly result: Promise<Uint8Array>;
   readonly #options: BodyOptions;

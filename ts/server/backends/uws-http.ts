@@ -1,7 +1,7 @@
 // HTTP requests and responses on uWebSockets.js. backends/uws.ts lists the library's pitfalls.
 import { STATUS_CODES } from 'node:http';
 import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import { BodyReader } from './body.js';
+import { BodyCollector } from './body.js';
 import { bodyTooLargeError } from './errors.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
@@ -45,7 +45,7 @@ export class UwsBackendRequest implements BackendRequest {
     const contentLength = Number(this.header('content-length') || 0);
     if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
     const { httpRequestMs, requestMemory } = this.#options;
-    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     this.#response.setAbortListener(() => body.abort());
     this.#native.onData((chunk, isLast) => {
       body.append(new Uint8Array(chunk.slice(0)));

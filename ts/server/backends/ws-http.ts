@@ -2,7 +2,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import { BodyReader } from './body.js';
+import { BodyCollector } from './body.js';
 import { bodyTooLargeError } from './errors.js';
 
 export class WsBackendRequest implements BackendRequest {
@@ -37,7 +37,7 @@ export class WsBackendRequest implements BackendRequest {
     const contentLength = Number(this.header('content-length') || 0);
     if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
     const { httpRequestMs, requestMemory } = this.#options;
-    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     request.on('data', (chunk: Buffer) => body.append(chunk));
     request.on('end', () => body.end());
     request.on('error', (cause) => body.abort(cause));

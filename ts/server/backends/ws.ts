@@ -61,7 +61,7 @@ class WsBackend implements HttpBackend {
       IncomingMessage: WebSocketOnlyUpgradeMessage,
       maxHeaderSize: HEADER_BYTES_MAX,
       headersTimeout: HEADER_TIMEOUT_MS,
-      // Covers bodies that no handler reads. BodyReader times out the others.
+      // Covers bodies that no handler reads. BodyCollector times out the others.
       requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * options.httpRequestMs),
       keepAliveTimeout: options.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,

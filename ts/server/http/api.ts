@@ -21,9 +21,9 @@ import { errorResponse, HttpProblem, type HttpResponse, jsonResponse } from './p
 import {
   type Handler,
   type HttpDeps,
-  parseTimeout,
   type RequestContext,
   rejectIfBusyAndLeaderless,
+  requestTimeoutMs,
   VALUE_BYTES_MAX,
 } from './request-context.js';
 import { scan } from './scan.js';
@@ -339,6 +339,6 @@ async function openSession(context: RequestContext): Promise<HttpResponse> {
     throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
   rejectIfBusyAndLeaderless(context, query.bytes('key') ?? '');
-  const session = await deps.idempotentWriter.register(query.bytes('key'), parseTimeout(query));
+  const session = await deps.idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
   return jsonResponse(201, { session, idempotencyKey: `${session}-1` });
 }

@@ -2,9 +2,9 @@
 // second form works for every key, because many clients remove dot segments from a path, even encoded ones.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { badRequest, parseEtagRevision, parseIntegerInRange, percentDecode, Query } from './parse.js';
+import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext, rejectIfBusyAndLeaderless, selectWriter } from './request-context.js';
+import { type RequestContext, rejectIfBusyAndLeaderless, requestTimeoutMs, selectWriter } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
@@ -54,7 +54,7 @@ async function get(context: RequestContext): Promise<HttpResponse> {
   const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
   const entry = await deps.kv.getEntry(key, {
     consistency: query.consistency(),
-    timeoutMs: parseTimeout(query),
+    timeoutMs: requestTimeoutMs(query),
     signal,
     ...(minRevision === undefined ? {} : { minRevision }),
   });
@@ -89,7 +89,7 @@ async function touch({ request, deps, signal }: RequestContext, query: Query, ke
   if (request.header('idempotency-key') !== '')
     throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
   const ttlMs = query.text('ttlMs') === 'never' ? null : query.requiredInteger('ttlMs', Number.MAX_SAFE_INTEGER);
-  if (await deps.kv.touch(key, ttlMs, { timeoutMs: parseTimeout(query), signal }))
+  if (await deps.kv.touch(key, ttlMs, { timeoutMs: requestTimeoutMs(query), signal }))
     return jsonResponse(200, { ok: true });
   throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'key not found');
 }
@@ -111,7 +111,7 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
   return {
     increment: key,
     ttlMs,
-    by: digits === '' ? 1 : parseIntegerInRange(digits, -max, max, 'the body of an increment'),
+    by: digits === '' ? 1 : requireIntegerInRange(digits, -max, max, 'the body of an increment'),
   };
 }
 
@@ -130,7 +130,7 @@ function parseConditions({ request }: RequestContext, key: Uint8Array): Conditio
 
 async function write(context: RequestContext, query: Query, httpWrite: HttpWrite): Promise<HttpResponse> {
   const writer = selectWriter(context);
-  const writeResult = await writer(httpWrite, { timeoutMs: parseTimeout(query), signal: context.signal });
+  const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });

@@ -4,10 +4,10 @@ import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext } from './request-context.js';
+import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 export async function listNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
-  const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
+  const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await deps.cluster.nodes({ timeoutMs, signal }));
 }
 
@@ -17,7 +17,7 @@ export async function listNodes({ request, deps, signal }: RequestContext): Prom
  */
 export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'timeout']);
-  const options: CallOptions = { timeoutMs: parseTimeout(query), signal };
+  const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const { cluster } = deps;
   const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
   switch (query.text('op')) {

@@ -78,7 +78,7 @@ export class Query {
    */
   integer(name: string, min: number, max: number): number | undefined {
     const text = this.text(name);
-    return text === undefined ? undefined : parseIntegerInRange(text, min, max, `parameter ${name}`);
+    return text === undefined ? undefined : requireIntegerInRange(text, min, max, `parameter ${name}`);
   }
 
   /** @throws ERAFT_BAD_REQUEST if the parameter is absent. */
@@ -90,7 +90,7 @@ export class Query {
 
   /** @throws ERAFT_BAD_REQUEST unless the parameter is an integer from 1 to `max`. */
   requiredInteger(name: string, max: number): number {
-    return parseIntegerInRange(Buffer.from(this.required(name)).toString('utf8'), 1, max, `parameter ${name}`);
+    return requireIntegerInRange(Buffer.from(this.required(name)).toString('utf8'), 1, max, `parameter ${name}`);
   }
 
   /** Parses a number of voters or replicas. @throws ERAFT_BAD_REQUEST unless it is an odd integer from 1 to `max`. */
@@ -119,14 +119,14 @@ export class Query {
 }
 
 /** @throws ERAFT_BAD_REQUEST unless `text` is a decimal integer from `min` to `max`. */
-export function parseIntegerInRange(text: string, min: number, max: number, label: string): number {
+export function requireIntegerInRange(text: string, min: number, max: number, label: string): number {
   const value = /^[+-]?\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
   if (!(value >= min && value <= max)) throw badRequest(`${label} must be an integer from ${min} to ${max}`);
   return value;
 }
 
 /** Converts a JSON string or `{"base64": …}` object to bytes. @throws ERAFT_BAD_REQUEST for any other value. */
-export function parseJsonBytes(value: unknown, label: string): Uint8Array {
+export function requireJsonBytes(value: unknown, label: string): Uint8Array {
   if (typeof value === 'string') {
     if (!isWellFormed(value)) throw badRequest(`${label} contains a lone surrogate; pass its bytes as {"base64": "…"}`);
     return Buffer.from(value, 'utf8');

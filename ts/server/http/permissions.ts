@@ -1,6 +1,6 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 import { operationCommand } from '../../client/options.js';
-import { BOUNDS, parseRange } from '../../client/range.js';
+import { BOUNDS, resolveRange } from '../../client/range.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './parse.js';
@@ -48,5 +48,5 @@ export function requiredHttpPermissions({
 function permissionForQuery(right: 'read' | 'write', query: Query): Permission {
   const key = query.bytes('key');
   if (key !== undefined) return keyPermission(right, key);
-  return { right, keys: parseRange(query.pick(BOUNDS)) };
+  return { right, keys: resolveRange(query.pick(BOUNDS)) };
 }

@@ -56,7 +56,7 @@ export interface RequestContext {
 export type Handler = (context: RequestContext) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
-export function parseTimeout(query: Query): number {
+export function requestTimeoutMs(query: Query): number {
   return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
 }
 

@@ -4,9 +4,9 @@ import { BOUNDS } from '../../client/range.js';
 import { Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
 import {
-  parseTimeout,
   type RequestContext,
   rejectIfBusyAndLeaderless,
+  requestTimeoutMs,
   sendHeadersOnly,
   writeChunk,
 } from './request-context.js';
@@ -73,6 +73,6 @@ function parseScanOptions(query: Query): ScanOptions {
     keysOnly: query.flag('keysOnly'),
     snapshot: query.flag('snapshot'),
     consistency: query.consistency(),
-    timeoutMs: parseTimeout(query),
+    timeoutMs: requestTimeoutMs(query),
   };
 }

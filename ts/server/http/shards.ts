@@ -6,15 +6,15 @@ import { configurationJson, moveWarning } from '../../client/admin/placement.js'
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { badRequest, parseIntegerInRange, Query } from './parse.js';
+import { badRequest, Query, requireIntegerInRange } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext } from './request-context.js';
+import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 /** Shard layouts are numbered. The `at` parameter selects an earlier layout instead of the current one. */
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
-  return configurationResponse(await deps.cluster.shards({ at, timeoutMs: parseTimeout(query), signal }));
+  return configurationResponse(await deps.cluster.shards({ at, timeoutMs: requestTimeoutMs(query), signal }));
 }
 
 /**
@@ -35,7 +35,7 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
     'load',
     'timeout',
   ]);
-  const options: CallOptions = { timeoutMs: parseTimeout(query), signal };
+  const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const { cluster } = deps;
   switch (query.text('op')) {
     case 'split':
@@ -82,5 +82,5 @@ function parseSplitLimits(query: Query): Partial<SplitLimits> {
 function parseNodeIds(query: Query): number[] {
   const list = Buffer.from(query.required('nodes')).toString('utf8').split(',');
   if (list.length > VOTERS_MAX) throw badRequest(`parameter nodes has ${list.length} ids; the limit is ${VOTERS_MAX}`);
-  return [...new Set(list.map((id) => parseIntegerInRange(id, 1, UINT32_MAX, 'each id in parameter nodes')))];
+  return [...new Set(list.map((id) => requireIntegerInRange(id, 1, UINT32_MAX, 'each id in parameter nodes')))];
 }

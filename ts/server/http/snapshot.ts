@@ -2,7 +2,7 @@
 import { now } from '../../base/timers.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext, sendHeadersOnly, writeChunk } from './request-context.js';
+import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 
 /** The response body of `POST /v1/snapshot`. */
 export interface SnapshotInfo {
@@ -31,7 +31,7 @@ export async function createSnapshot({ request, deps }: RequestContext): Promise
  */
 export async function streamSnapshot(context: RequestContext): Promise<HttpResponse | undefined> {
   const { request, response, deps, signal } = context;
-  const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
+  const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   const { service } = deps;
   // without a leader, this fails while an error status can still be sent
   await deps.kv.get(PROBE_KEY, { timeoutMs, signal });

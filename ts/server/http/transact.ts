@@ -3,9 +3,9 @@
 import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { badRequest, parseJsonBytes, Query } from './parse.js';
+import { badRequest, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext, rejectIfBusyAndLeaderless, selectWriter } from './request-context.js';
+import { type RequestContext, rejectIfBusyAndLeaderless, requestTimeoutMs, selectWriter } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export async function transact(context: RequestContext): Promise<HttpResponse> {
@@ -18,7 +18,7 @@ export async function transact(context: RequestContext): Promise<HttpResponse> {
   const write = parseTransaction(context.body);
   // The first operation's shard stands in for the whole transaction in this check.
   for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
-  const result = await writer(write, { timeoutMs: parseTimeout(query), signal: context.signal });
+  const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision });
 }
@@ -52,7 +52,7 @@ function parseOperation(value: unknown, index: number): Operation {
   const kind = kinds[0];
   if (kind === undefined || kinds.length > 1)
     throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
-  const key = parseJsonBytes(op[kind], `${path}.${kind}`);
+  const key = requireJsonBytes(op[kind], `${path}.${kind}`);
   const allowedField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
   for (const field of ['value', 'by']) {
     if (field in op && field !== allowedField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
@@ -62,18 +62,18 @@ function parseOperation(value: unknown, index: number): Operation {
     throw badRequest(`${path}: ${kind} does not accept ttlMs`);
   if (kind === 'delete') return { delete: key };
   if (kind === 'increment') return { increment: key, by: parseInteger(op.by ?? 1, `${path}.by`), ...expiry };
-  const bytes = parseJsonBytes(op.value, `${path}.value`);
+  const bytes = requireJsonBytes(op.value, `${path}.value`);
   return kind === 'put' ? { put: key, value: bytes, ...expiry } : { append: key, value: bytes };
 }
 
 function parseCondition(value: unknown, index: number): Condition {
   const path = `when[${index}]`;
   const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists']);
-  const key = parseJsonBytes(condition.key, `${path}.key`);
+  const key = requireJsonBytes(condition.key, `${path}.key`);
   if (Object.keys(condition).length !== 2)
     throw badRequest(`${path} must have key, and one of revision, value, exists`);
   if ('revision' in condition) return { key, revision: parseInteger(condition.revision, `${path}.revision`, 0) };
-  if ('value' in condition) return { key, value: parseJsonBytes(condition.value, `${path}.value`) };
+  if ('value' in condition) return { key, value: requireJsonBytes(condition.value, `${path}.value`) };
   if (typeof condition.exists === 'boolean') return { key, exists: condition.exists };
   throw badRequest(`${path}.exists must be true or false`);
 }

@@ -6,7 +6,7 @@ import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { parseTimeout, type RequestContext } from './request-context.js';
+import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
 const PARAMETERS_BY_OP = new Map([
@@ -20,7 +20,7 @@ export function whoami({ request, caller }: RequestContext): HttpResponse {
 }
 
 export async function listUsers({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
-  const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
+  const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await deps.users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
 }
 
@@ -40,7 +40,7 @@ export async function changeUsers(context: RequestContext): Promise<HttpResponse
 async function applyUserChange(users: Users, { request, body, signal }: RequestContext): Promise<HttpResponse> {
   const op = new URLSearchParams(request.query).get('op') ?? '';
   const query = new Query(request.query, ['op', 'name', 'timeout', ...(PARAMETERS_BY_OP.get(op) ?? [])]);
-  const options = { timeoutMs: parseTimeout(query), signal };
+  const options = { timeoutMs: requestTimeoutMs(query), signal };
   const name = query.text('name') ?? '';
   if (op === 'add' || op === 'update') return jsonResponse(200, await users[op](name, parseRights(body), options));
   if (body.length > 0)

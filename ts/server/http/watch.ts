@@ -11,7 +11,7 @@ import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
-import { parseTimeout, type RequestContext, sendHeadersOnly, writeChunk } from './request-context.js';
+import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 
 const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };
@@ -83,5 +83,10 @@ function parseWatchOptions({ request, body, deps }: RequestContext): WatchOption
       'ERAFT_UNAVAILABLE',
       'the cursor lists more shards than the shard map of this node contains; retry later, or restart the watch without the cursor',
     );
-  return { ...query.pick(RANGE_PARAMETERS), initial: query.flag('initial'), cursor, timeoutMs: parseTimeout(query) };
+  return {
+    ...query.pick(RANGE_PARAMETERS),
+    initial: query.flag('initial'),
+    cursor,
+    timeoutMs: requestTimeoutMs(query),
+  };
 }

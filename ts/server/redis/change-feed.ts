@@ -1,5 +1,5 @@
 import type { Timer } from '../../base/clock.js';
-import { parseRange } from '../../client/range.js';
+import { resolveRange } from '../../client/range.js';
 import type { RawChange, WatchDeps } from '../../client/watch/change-log.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
 import { pollChanges, startCursors } from '../../client/watch/poller.js';
@@ -60,7 +60,7 @@ export class ChangeFeed {
     if (this.#running === undefined) {
       const deps = this.#deps;
       const abortController = new AbortController();
-      const started = startCursors(deps, parseRange({}), deps.clock.now() + deps.timeoutMs, abortController.signal);
+      const started = startCursors(deps, resolveRange({}), deps.clock.now() + deps.timeoutMs, abortController.signal);
       this.#running = { started, abortController };
       this.#follow(started, abortController.signal).catch((error) => {
         if (abortController.signal.aborted) return;

@@ -9,9 +9,9 @@ import {
   array,
   bulk,
   integer,
+  integerOfReply,
   nil,
   OK,
-  parseIntegerReply,
   type Reply,
   type ReplyOrPromise,
   throwRedisError,
@@ -167,7 +167,7 @@ async function del(session: Session, args: Args): Promise<Reply> {
   const deletions = chunks.map((keys) => session.runReplicated({ args: [argAt(args, 0), ...keys], keys }));
   let count = 0;
   for (const deletion of await Promise.allSettled(deletions)) {
-    if (deletion.status === 'fulfilled') count += parseIntegerReply(deletion.value);
+    if (deletion.status === 'fulfilled') count += integerOfReply(deletion.value);
     else if (deletions.length === 1) throw deletion.reason;
     else
       throwRedisError(`UNCERTAIN some of the keys may have been deleted before this error: ${deletion.reason.message}`);

@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { parseRange } from '../../client/range.js';
+import { resolveRange } from '../../client/range.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
@@ -120,7 +120,7 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
   const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));
   return {
     ordering: 'exclusive',
-    permissions: (args) => [{ right: 'read', keys: parseRange({ prefix: prefix(args) }) }],
+    permissions: (args) => [{ right: 'read', keys: resolveRange({ prefix: prefix(args) }) }],
     replicated: (_, args) => ({ args, keys: [prefix(args)] }),
   };
 }

@@ -1,7 +1,7 @@
 // The pub/sub commands. For authorization, a channel is treated as the key with the same name.
 import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { parseRange } from '../../client/range.js';
+import { resolveRange } from '../../client/range.js';
 import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
 import { argAt, type Command, type Commands, requireReadAll } from './command.js';
@@ -21,7 +21,7 @@ function subscriptionPermissions(kind: SubscriptionKind, name: string): Permissi
   if (!name.startsWith(KEYSPACE_PREFIX) && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
   const key = name.startsWith(KEYSPACE_PREFIX) ? name.slice(KEYSPACE_PREFIX.length) : name;
   if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
-  return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
+  return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
 function subscribeCommand(commandName: string, kind: SubscriptionKind): Command {

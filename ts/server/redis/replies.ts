@@ -17,7 +17,7 @@ export function toByteString(bytes: Uint8Array | undefined): string {
 export const lowerCaseArg = (arg: Buffer | undefined): string => arg?.toString('latin1', 0, 128).toLowerCase() ?? '';
 
 export const integer = (number: number): Reply => `:${number}\r\n`;
-export const parseIntegerReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
+export const integerOfReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
 export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
 export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
 export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;

@@ -20,7 +20,7 @@ const OVERHEAD_BYTES_MAX: usize = 128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSummary {
     /// The number of commands, excluding sub-commands. Each one consumes a revision.
-    pub commands: u32,
+    pub command_count: u32,
     /// True if the batch registers a session.
     pub register: bool,
 }
@@ -40,7 +40,7 @@ pub struct BatchView<'a> {
     /// True if the results can be derived from the revision of the first command, and so need not
     /// be encoded or stored. This holds for a register command, and for puts and deletes without
     /// `flag::PREVIOUS`.
-    pub is_plain: bool,
+    pub has_implied_results: bool,
     pub register: bool,
     /// True if the batch addresses system keys (cluster metadata) instead of client keys.
     pub system: bool,
@@ -60,7 +60,7 @@ impl<'a> BatchView<'a> {
     }
 
     /// Returns the number of headers, including those of sub-commands.
-    pub fn headers(&self) -> usize {
+    pub fn header_count(&self) -> usize {
         self.headers.len()
     }
 }
@@ -71,7 +71,7 @@ pub struct Command<'a> {
     pub kind: u8,
     pub flags: u8,
     /// The number of sub-commands that follow. Only transact and Redis commands have any.
-    pub parts: u16,
+    pub sub_command_count: u16,
     pub key: &'a [u8],
     pub value: &'a [u8],
     /// An argument whose meaning depends on `kind`, such as a TTL, an increment or a limit.
@@ -111,7 +111,7 @@ impl<'a> Iterator for Commands<'a> {
         Some(Command {
             kind: header.kind,
             flags: header.flags,
-            parts: header.parts,
+            sub_command_count: header.sub_command_count,
             key,
             value,
             number: header.number,
@@ -125,7 +125,7 @@ impl<'a> Iterator for Commands<'a> {
 pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
     let batch = parse_batch(bytes)?;
     Ok(BatchSummary {
-        commands: batch.count,
+        command_count: batch.count,
         register: batch.register,
     })
 }
@@ -153,7 +153,7 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         acknowledged: table.acknowledged(),
         secret: table.secret(),
         count: 0,
-        is_plain: true,
+        has_implied_results: true,
         register: false,
         system: table.system(),
         cross_shard: headers
@@ -207,9 +207,9 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("the batch has no commands");
     }
-    let mut parts = SubCommandState::default();
+    let mut sub_commands = SubCommandState::default();
     let mut bytes = 0usize;
-    let mut ranges = 0usize;
+    let mut delete_range_count = 0usize;
     for raw in batch.headers {
         let header = Header::read(raw);
         check_lengths(&header)?;
@@ -218,28 +218,29 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         if header.reserved != 0 {
             return malformed("a reserved field is not 0");
         }
-        if parts.remaining > 0 {
-            check_sub_command(&header, &mut parts)?;
+        if sub_commands.remaining > 0 {
+            check_sub_command(&header, &mut sub_commands)?;
             continue;
         }
         check_allowed_in_batch(&header, batch)?;
-        ranges += usize::from(header.kind == kind::DELETE_RANGE);
+        delete_range_count += usize::from(header.kind == kind::DELETE_RANGE);
         batch.count += 1;
-        batch.is_plain &= matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
-            && header.flags & flag::PREVIOUS == 0;
+        batch.has_implied_results &=
+            matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
+                && header.flags & flag::PREVIOUS == 0;
         batch.register |= header.kind == kind::REGISTER;
-        check_command(&header, &mut parts)?;
+        check_command(&header, &mut sub_commands)?;
     }
-    if parts.remaining > 0 {
+    if sub_commands.remaining > 0 {
         return malformed("a transaction has fewer sub-commands than its header declares");
     }
     if bytes != batch.data.len() {
         return malformed("the key and value lengths do not add up to the data length");
     }
-    if ranges > BATCH_RANGES_MAX {
+    if delete_range_count > BATCH_RANGES_MAX {
         return Err(BatchError::TooLarge {
             bytes,
-            commands: ranges,
+            commands: delete_range_count,
         });
     }
     if batch.register && (batch.headers.len() != 1 || batch.session != 0) {

@@ -12,7 +12,7 @@ use crate::generated::command::eraft::command as fbs;
 use crate::record::{self, Header, KIND_COMMANDS, KIND_NOOP};
 
 pub(crate) const REQUESTS: Target = &[
-    Decoder::new("batch", sample_batches, batch),
+    Decoder::new("batch", sample_batches, fuzz_batch),
     Decoder::new(
         "read",
         || vec![sample_read()],
@@ -28,7 +28,7 @@ pub(crate) const REQUESTS: Target = &[
         || vec![sample_scan()],
         |bytes| {
             parse_scan(bytes)
-                .map(|plan| assert!((1..=SCAN_PAGE_ENTRIES_MAX).contains(&plan.limit)))
+                .map(|request| assert!((1..=SCAN_PAGE_ENTRIES_MAX).contains(&request.limit)))
                 .is_ok()
         },
     ),
@@ -37,8 +37,11 @@ pub(crate) const REQUESTS: Target = &[
         || vec![sample_changes()],
         |bytes| {
             parse_changes(bytes)
-                .map(|plan| {
-                    assert!(plan.next_unsent_key.is_empty() || plan.first <= plan.next_unsent_key)
+                .map(|request| {
+                    assert!(
+                        request.next_unsent_key.is_empty()
+                            || request.first <= request.next_unsent_key
+                    )
                 })
                 .is_ok()
         },
@@ -66,7 +69,7 @@ pub(crate) const RECORDS: Target = &[
                 .concat(),
             ]
         },
-        records,
+        fuzz_records,
     ),
     Decoder::new(
         "payload",
@@ -99,20 +102,20 @@ pub(crate) const RECORDS: Target = &[
 ];
 
 /// Checks the invariants of a parsed batch that execution relies on.
-fn batch(bytes: &mut [u8]) -> bool {
+fn fuzz_batch(bytes: &mut [u8]) -> bool {
     let Ok(batch) = parse_batch(bytes) else {
         return false;
     };
     let (mut commands, mut count) = (batch.commands(), 0);
     while let Some(command) = commands.next() {
-        let parts = usize::from(command.parts);
+        let sub_command_count = usize::from(command.sub_command_count);
         assert_eq!(
             commands
                 .by_ref()
-                .take(parts)
-                .filter(|part| !part.key.is_empty())
+                .take(sub_command_count)
+                .filter(|sub_command| !sub_command.key.is_empty())
                 .count(),
-            parts
+            sub_command_count
         );
         assert!(!command.is_condition());
         count += 1;
@@ -121,7 +124,7 @@ fn batch(bytes: &mut [u8]) -> bool {
     true
 }
 
-fn records(bytes: &mut [u8]) -> bool {
+fn fuzz_records(bytes: &mut [u8]) -> bool {
     repair_record_checksums(bytes).for_each(drop);
     let trusted = record::parse_trusted(bytes);
     for view in record::records(bytes).flatten() {
@@ -171,7 +174,7 @@ pub(crate) fn sample_batches() -> Samples {
             .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
             .collect()
     };
-    let incr = &list(&[
+    let redis_incr = &list(&[
         &list(&["a", "n", "t"]),
         &list(&["n"]),
         &list(&["incr", "n"]),
@@ -247,7 +250,7 @@ pub(crate) fn sample_batches() -> Samples {
         build_batch(
             0,
             &[
-                (REDIS, 2, "n", incr, 1),
+                (REDIS, 2, "n", redis_incr, 1),
                 (USES, 0, "a", "", 0),
                 (UNCHANGED, 0, "t", request_id, 0),
             ],
@@ -263,7 +266,7 @@ pub(crate) fn sample_batches() -> Samples {
 /// Builds a batch from tuples of kind, sub-command count, key, value and number.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
-    for &(kind, parts, key, value, number) in commands {
+    for &(kind, sub_command_count, key, value, number) in commands {
         headers.push(fbs::CommandHeader::new(
             kind,
             if kind == kind::REDIS {
@@ -271,7 +274,7 @@ fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8>
             } else {
                 0
             },
-            parts,
+            sub_command_count,
             key.len() as u32,
             value.len() as u32,
             0,

@@ -10,7 +10,7 @@ use super::{BatchError, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, NUMBER_MAX,
 pub(super) struct Header {
     pub(super) kind: u8,
     pub(super) flags: u8,
-    pub(super) parts: u16,
+    pub(super) sub_command_count: u16,
     pub(super) key_length: usize,
     pub(super) value_length: usize,
     pub(super) reserved: u32,
@@ -31,7 +31,7 @@ impl Header {
         Header {
             kind: bytes[0],
             flags: bytes[1],
-            parts: u16::from_le_bytes([bytes[2], bytes[3]]),
+            sub_command_count: u16::from_le_bytes([bytes[2], bytes[3]]),
             key_length: u32_at(4) as usize,
             value_length: u32_at(8) as usize,
             reserved: u32_at(12),
@@ -78,7 +78,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
 /// it.
 pub(super) fn check_command(
     header: &Header,
-    parts: &mut SubCommandState,
+    sub_commands: &mut SubCommandState,
 ) -> Result<(), BatchError> {
     let allowed_flags = match header.kind {
         kind::PUT | kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
@@ -91,11 +91,13 @@ pub(super) fn check_command(
     if header.flags & !allowed_flags != 0 {
         return malformed("a flag is not valid for this kind of command");
     }
-    if (header.parts != 0) != (header.kind == kind::TRANSACT) && header.kind != kind::REDIS {
+    if (header.sub_command_count != 0) != (header.kind == kind::TRANSACT)
+        && header.kind != kind::REDIS
+    {
         return malformed("the sub-command count is not valid for this kind of command");
     }
-    *parts = SubCommandState {
-        remaining: header.parts as usize,
+    *sub_commands = SubCommandState {
+        remaining: header.sub_command_count as usize,
         has_seen_operation: false,
         is_redis: header.kind == kind::REDIS,
     };
@@ -162,13 +164,13 @@ fn require_ttl(header: &Header, min_ms: i64) -> Result<(), BatchError> {
 /// Validates a sub-command of a transact or Redis command.
 pub(super) fn check_sub_command(
     header: &Header,
-    parts: &mut SubCommandState,
+    sub_commands: &mut SubCommandState,
 ) -> Result<(), BatchError> {
-    parts.remaining -= 1;
-    if header.flags != 0 || header.parts != 0 {
+    sub_commands.remaining -= 1;
+    if header.flags != 0 || header.sub_command_count != 0 {
         return malformed("a sub-command has flags or sub-commands of its own");
     }
-    if parts.is_redis {
+    if sub_commands.is_redis {
         return require_key(header).and(match header.kind {
             kind::USES => require_unused(header, false, true),
             kind::UNCHANGED if header.number == 0 => Ok(()),
@@ -176,12 +178,12 @@ pub(super) fn check_sub_command(
         });
     }
     if is_condition(header.kind) {
-        if parts.has_seen_operation {
+        if sub_commands.has_seen_operation {
             return malformed("a condition follows an operation");
         }
         return check_condition(header);
     }
-    parts.has_seen_operation = true;
+    sub_commands.has_seen_operation = true;
     check_operation(header)
 }
 

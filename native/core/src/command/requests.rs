@@ -35,21 +35,21 @@ pub struct ReadRequest<'a> {
     pub cross_shard_snapshot_id: Option<u64>,
     /// True if the request addresses system keys (cluster metadata) instead of client keys.
     pub system: bool,
-    lengths: &'a [[u8; 4]],
+    key_lengths: &'a [[u8; 4]],
     data: &'a [u8],
 }
 
 impl<'a> ReadRequest<'a> {
     /// Returns the number of keys.
     pub fn count(&self) -> usize {
-        self.lengths.len()
+        self.key_lengths.len()
     }
 
     /// Iterates over the keys in order. `parse_read` has checked that their lengths add up to the
     /// data length.
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut data = self.data;
-        self.lengths.iter().map(move |length| {
+        self.key_lengths.iter().map(move |length| {
             let (key, rest) = data.split_at(u32::from_le_bytes(*length) as usize);
             data = rest;
             key
@@ -165,7 +165,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
         cross_shard_snapshot_id: (table.consistency() == CROSS_SHARD_SNAPSHOT)
             .then(|| table.min_revision()),
         system: table.system(),
-        lengths,
+        key_lengths: lengths,
         data,
     })
 }

@@ -10,7 +10,7 @@
 use super::limits::KEY_BYTES_MAX;
 use crate::record::CONF_BYTES_MAX;
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Split {
 
 impl Split {
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION, 0, 0, 0];
+        let mut out = vec![FORMAT_VERSION, 0, 0, 0];
         for number in [self.group, self.key.len() as u32, self.conf.len() as u32] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -46,7 +46,7 @@ impl Split {
             ])
         };
         let (key, conf) = rest.split_at_checked(u32_at(8) as usize)?;
-        let is_valid = header[..4] == [VERSION, 0, 0, 0]
+        let is_valid = header[..4] == [FORMAT_VERSION, 0, 0, 0]
             && u32_at(4) != 0
             && key.len() <= KEY_BYTES_MAX
             && conf.len() == u32_at(12) as usize

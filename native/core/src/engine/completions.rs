@@ -22,15 +22,15 @@ pub type Notify = Box<dyn Fn() + Send + Sync>;
 /// ```
 /// `batches` is the number of client command batches in the entry, and `bytes` is the length after
 /// the header. The store writes the first 24 bytes, and `take_results` adds the group.
-pub const RESULT_HEAD_BYTES: usize = 32;
-const STORE_HEAD_BYTES: usize = 24;
+pub const RESULT_HEADER_BYTES: usize = 32;
+const STORE_HEADER_BYTES: usize = 24;
 
 /// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
 /// follow, padded to a multiple of 8.
-pub const RESPONSE_HEAD_BYTES: usize = 16;
+pub const RESPONSE_HEADER_BYTES: usize = 16;
 
 /// The results of consecutive entries of one group. The first `taken` bytes have been delivered.
-struct ResultRun {
+struct GroupResults {
     group: u32,
     bytes: Vec<u8>,
     taken: usize,
@@ -49,7 +49,7 @@ struct ResponseQueue {
 pub struct CompletionQueues {
     notify: Option<Notify>,
     armed: AtomicBool,
-    results: Mutex<VecDeque<ResultRun>>,
+    results: Mutex<VecDeque<GroupResults>>,
     results_bytes: AtomicUsize,
     results_bytes_max: usize,
     results_taken: Condvar,
@@ -133,7 +133,7 @@ impl CompletionQueues {
     }
 
     /// Wakes the threads that wait for capacity, so that they check `should_stop` again.
-    pub fn interrupt(&self) {
+    pub fn wake_waiters(&self) {
         let guard = self.results.lock();
         self.results_taken.notify_all();
         drop(guard);
@@ -149,7 +149,7 @@ impl CompletionQueues {
             return;
         }
         self.results_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        results.push_back(ResultRun {
+        results.push_back(GroupResults {
             group,
             bytes,
             taken: 0,
@@ -164,18 +164,20 @@ impl CompletionQueues {
         let mut results = self.results.lock();
         let mut written = 0;
         let mut taken_total = 0;
-        while let Some(run) = results.front_mut() {
-            let (copied, taken) = copy_records(run, &mut out[written..]);
-            written += copied;
+        while let Some(group_results) = results.front_mut() {
+            let (copied_bytes, taken) = copy_entry_results(group_results, &mut out[written..]);
+            written += copied_bytes;
             taken_total += taken;
-            if run.taken < run.bytes.len() {
+            if group_results.taken < group_results.bytes.len() {
                 break;
             }
             results.pop_front();
         }
         let needed = match results.front() {
-            Some(run) if written == 0 => {
-                record_bytes(&run.bytes[run.taken..]) + RESULT_HEAD_BYTES - STORE_HEAD_BYTES
+            Some(group_results) if written == 0 => {
+                entry_results_length(&group_results.bytes[group_results.taken..])
+                    + RESULT_HEADER_BYTES
+                    - STORE_HEADER_BYTES
             }
             _ => 0,
         };
@@ -271,30 +273,36 @@ impl CompletionQueues {
 
 /// Copies the results of whole entries from `run` to `out`, adding the group to each header.
 /// Returns (bytes written, bytes consumed).
-fn copy_records(run: &mut ResultRun, out: &mut [u8]) -> (usize, usize) {
-    let start = run.taken;
+fn copy_entry_results(group_results: &mut GroupResults, out: &mut [u8]) -> (usize, usize) {
+    let start = group_results.taken;
     let mut written = 0;
-    while run.taken < run.bytes.len() {
-        let record = &run.bytes[run.taken..];
-        let length = record_bytes(record);
-        let output_length = length + RESULT_HEAD_BYTES - STORE_HEAD_BYTES;
+    while group_results.taken < group_results.bytes.len() {
+        let entry_results = &group_results.bytes[group_results.taken..];
+        let length = entry_results_length(entry_results);
+        let output_length = length + RESULT_HEADER_BYTES - STORE_HEADER_BYTES;
         if output_length > out.len() - written {
             break;
         }
         let target = &mut out[written..written + output_length];
-        target[..STORE_HEAD_BYTES].copy_from_slice(&record[..STORE_HEAD_BYTES]);
-        target[24..28].copy_from_slice(&run.group.to_le_bytes());
+        target[..STORE_HEADER_BYTES].copy_from_slice(&entry_results[..STORE_HEADER_BYTES]);
+        target[24..28].copy_from_slice(&group_results.group.to_le_bytes());
         target[28..32].fill(0);
-        target[RESULT_HEAD_BYTES..].copy_from_slice(&record[STORE_HEAD_BYTES..length]);
+        target[RESULT_HEADER_BYTES..].copy_from_slice(&entry_results[STORE_HEADER_BYTES..length]);
         written += output_length;
-        run.taken += length;
+        group_results.taken += length;
     }
-    (written, run.taken - start)
+    (written, group_results.taken - start)
 }
 
 /// Returns the length, including the header, of the first entry's results in the store's output.
-fn record_bytes(record: &[u8]) -> usize {
-    STORE_HEAD_BYTES + u32::from_le_bytes([record[20], record[21], record[22], record[23]]) as usize
+fn entry_results_length(entry_results: &[u8]) -> usize {
+    STORE_HEADER_BYTES
+        + u32::from_le_bytes([
+            entry_results[20],
+            entry_results[21],
+            entry_results[22],
+            entry_results[23],
+        ]) as usize
 }
 
 /// A response under construction. `bytes` starts with space for the header, and the producer
@@ -310,20 +318,20 @@ impl Response {
         Response {
             tag,
             status: 0,
-            bytes: vec![0; RESPONSE_HEAD_BYTES],
+            bytes: vec![0; RESPONSE_HEADER_BYTES],
         }
     }
 
     /// Builds an error response, whose payload is the error message.
     pub fn from_error(tag: u32, error: &EngineError) -> Response {
         let mut response = Response::new(tag);
-        response.status = error.code.wire();
+        response.status = error.code.wire_code();
         response.bytes.extend_from_slice(error.message.as_bytes());
         response
     }
 
     fn finish(mut self) -> Vec<u8> {
-        let length = self.bytes.len() - RESPONSE_HEAD_BYTES;
+        let length = self.bytes.len() - RESPONSE_HEADER_BYTES;
         self.bytes.resize(self.bytes.len().next_multiple_of(8), 0);
         self.bytes[0..4].copy_from_slice(&(length as u32).to_le_bytes());
         self.bytes[4..8].copy_from_slice(&self.tag.to_le_bytes());

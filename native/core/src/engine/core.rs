@@ -42,7 +42,7 @@ pub(crate) struct Group {
     pub revision: AtomicU64,
     /// The index up to which the caller allows log compaction. Compaction is also limited by the
     /// store's flushed index.
-    pub compactable: AtomicU64,
+    pub compactable_index: AtomicU64,
     durable: Mutex<DurableTracker>,
     /// (index, ConfState) pairs in ascending order: the latest applied configuration, followed by
     /// those not yet applied.
@@ -70,7 +70,7 @@ impl Group {
             acknowledged: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
             revision: AtomicU64::new(revision),
-            compactable: AtomicU64::new(0),
+            compactable_index: AtomicU64::new(0),
             durable: Mutex::new(DurableTracker {
                 index: durable,
                 in_flight: Default::default(),
@@ -106,11 +106,11 @@ impl Group {
         &self,
         applied: &AppliedPosition,
         conf: Option<(u64, Vec<u8>)>,
-        last: u64,
+        last_index: u64,
     ) {
         {
             let mut tracker = self.durable.lock();
-            if last <= applied.index {
+            if last_index <= applied.index {
                 tracker.in_flight.clear();
                 tracker.index = 0;
             }
@@ -119,7 +119,8 @@ impl Group {
         {
             let mut confs = self.confs.lock();
             // Keep the configurations of the entries that remain after the snapshot.
-            confs.retain(|(conf_index, _)| *conf_index > applied.index && *conf_index <= last);
+            confs
+                .retain(|(conf_index, _)| *conf_index > applied.index && *conf_index <= last_index);
             confs.extend(conf);
             confs.sort_by_key(|(conf_index, _)| *conf_index);
         }
@@ -217,7 +218,7 @@ pub(crate) struct Core {
     pub reserved_bytes: AtomicU64,
     /// True if the disk has too little space for the reserve file's target size. Reported as a full
     /// disk.
-    pub is_reserve_short: AtomicBool,
+    pub is_reserve_below_target: AtomicBool,
     pub groups: RwLock<FxHashMap<u32, Arc<Group>>>,
     /// The groups that shard splits have created on this node.
     pub split_children: SplitChildren,
@@ -269,7 +270,7 @@ impl Core {
             split_children: SplitChildren::default(),
             dir_watch: DirWatch::capture(&*deps.fs, &deps.dir),
             reserved_bytes: AtomicU64::new(0),
-            is_reserve_short: AtomicBool::new(false),
+            is_reserve_below_target: AtomicBool::new(false),
             options: deps.options,
             dir: deps.dir,
             fs: deps.fs,
@@ -355,13 +356,13 @@ impl Core {
     }
 
     fn wake_all_threads(&self) {
-        self.apply_queue.interrupt();
-        self.read_queue.interrupt();
-        self.maintenance.interrupt();
-        self.snapshots.interrupt();
-        self.reclaim_signal.interrupt();
+        self.apply_queue.wake_thread();
+        self.read_queue.wake_threads();
+        self.maintenance.wake_thread();
+        self.snapshots.wake_thread();
+        self.reclaim_signal.wake_thread();
         self.subscribers.for_each(|queues| {
-            queues.interrupt();
+            queues.wake_waiters();
             queues.wake();
         });
     }
@@ -408,5 +409,8 @@ fn wal_failure(error: &WalError) -> EngineError {
 
 /// Converts a store error into the error that the caller receives.
 pub(crate) fn store_error(error: &StoreError) -> EngineError {
-    EngineError::new(ErrorCode::from_wire(error.error_code()), error.to_string())
+    EngineError::new(
+        ErrorCode::from_wire_code(error.error_code()),
+        error.to_string(),
+    )
 }

@@ -63,15 +63,15 @@ impl ErrorCode {
         ErrorCode::DataMissing,
     ];
 
-    pub fn wire(self) -> u16 {
+    pub fn wire_code(self) -> u16 {
         self as u16
     }
 
     /// Returns the error code with this wire code, or `Failed` if the number is unknown.
-    pub fn from_wire(wire: u16) -> ErrorCode {
+    pub fn from_wire_code(number: u16) -> ErrorCode {
         ErrorCode::ALL
             .into_iter()
-            .find(|code| code.wire() == wire)
+            .find(|code| code.wire_code() == number)
             .unwrap_or(ErrorCode::Failed)
     }
 

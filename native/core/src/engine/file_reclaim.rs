@@ -47,7 +47,7 @@ pub(crate) struct StopSignal {
 }
 
 impl StopSignal {
-    pub fn interrupt(&self) {
+    pub fn wake_thread(&self) {
         let _guard = self.lock.lock();
         self.wake.notify_all();
     }
@@ -61,13 +61,13 @@ pub(crate) fn run(core: &Core) {
         snapshots::snapshot_dir_path(&core.dir),
     ]);
     while !core.stopped() {
-        if reclaimer.shrinking.is_empty() {
+        if reclaimer.shrinker.is_empty() {
             reclaimer.scan();
         }
-        let in_progress = reclaimer.shrinking.shrink_next_chunk();
+        let in_progress = reclaimer.shrinker.shrink_next_chunk();
         // On a full disk, free all queued files at once.
         if core.store_full.load(Ordering::Relaxed) {
-            reclaimer.shrinking.keep_newest(0);
+            reclaimer.shrinker.keep_newest(0);
         }
         let mut guard = core.reclaim_signal.lock.lock();
         if !core.stopped() {
@@ -86,7 +86,7 @@ pub(crate) fn run(core: &Core) {
 struct FileReclaimer {
     dirs: Vec<PathBuf>,
     open_files: HashMap<PathBuf, File>,
-    shrinking: FileShrinker<File>,
+    shrinker: FileShrinker<File>,
 }
 
 impl FileReclaimer {
@@ -94,7 +94,7 @@ impl FileReclaimer {
         FileReclaimer {
             dirs,
             open_files: HashMap::new(),
-            shrinking: FileShrinker::new(File::set_len),
+            shrinker: FileShrinker::new(File::set_len),
         }
     }
 
@@ -107,9 +107,9 @@ impl FileReclaimer {
             .collect();
         for (_, file) in unlinked {
             let bytes = file.metadata().map_or(0, |metadata| metadata.len());
-            self.shrinking.push(file, bytes);
+            self.shrinker.push(file, bytes);
         }
-        self.shrinking.keep_newest(QUEUED_FILES_MAX);
+        self.shrinker.keep_newest(QUEUED_FILES_MAX);
         for dir in self.dirs.clone() {
             self.open_large_files(&dir);
         }
@@ -169,16 +169,16 @@ mod tests {
         fs::remove_file(&large_file).unwrap();
         fs::rename(&link, dir.path().join("x").with_extension("tiny")).unwrap();
         reclaimer.scan();
-        assert!(!reclaimer.shrinking.shrink_next_chunk());
+        assert!(!reclaimer.shrinker.shrink_next_chunk());
         assert_eq!(bytes(), LARGE_FILE_BYTES, "the file still has another link");
 
         fs::remove_file(dir.path().join("x.tiny")).unwrap();
         reclaimer.scan();
-        assert!(reclaimer.shrinking.shrink_next_chunk());
+        assert!(reclaimer.shrinker.shrink_next_chunk());
         assert_eq!(bytes(), LARGE_FILE_BYTES - IO_CHUNK_BYTES);
-        while reclaimer.shrinking.shrink_next_chunk() {}
+        while reclaimer.shrinker.shrink_next_chunk() {}
         assert!(bytes() <= IO_CHUNK_BYTES && !dir.path().join("x.tiny").exists());
         reclaimer.scan();
-        assert!(reclaimer.open_files.is_empty() && reclaimer.shrinking.is_empty());
+        assert!(reclaimer.open_files.is_empty() && reclaimer.shrinker.is_empty());
     }
 }

@@ -12,8 +12,8 @@ use crate::fuzz::{Decoder, Samples, Target, fix_trailing_checksum, text_samples}
 use crate::snapshot::{parse_snapshot_name, snapshot_name};
 
 pub(crate) const FILES: Target = &[
-    Decoder::new("identity", sample_identities, identity),
-    Decoder::new("incarnations", sample_incarnations, incarnations),
+    Decoder::new("identity", sample_identities, fuzz_identity),
+    Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
     Decoder::new(
         "id",
         || text_samples(&["0123456789abcdef0123456789ABCDEF"]),
@@ -36,7 +36,7 @@ pub(crate) const FILES: Target = &[
     ),
 ];
 
-fn identity(bytes: &mut [u8]) -> bool {
+fn fuzz_identity(bytes: &mut [u8]) -> bool {
     fix_trailing_checksum(bytes);
     let decode = |bytes: &[u8]| Identity::decode(bytes, Path::new(""));
     decode(bytes)
@@ -50,7 +50,7 @@ fn identity(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-fn incarnations(bytes: &mut [u8]) -> bool {
+fn fuzz_incarnations(bytes: &mut [u8]) -> bool {
     fix_trailing_checksum(bytes);
     let Some(mut incarnations) = Incarnations::decode(bytes) else {
         return false;

@@ -50,7 +50,7 @@ pub(super) fn load_or_create_identity(
         if has_file(fs, dir, RESTORING_FILE)? {
             restore::remove_restore_marker(fs, dir)?;
         }
-        if !identity.uninitialized && !has_files(fs, &dir.join(LOG_DIR))? {
+        if !identity.uninitialized && !is_nonempty_dir(fs, &dir.join(LOG_DIR))? {
             return Err(incomplete_dir_error(
                 dir,
                 Cause::LogMissing,
@@ -67,7 +67,7 @@ pub(super) fn load_or_create_identity(
         ));
     }
     for subdirectory in [LOG_DIR, STORE_DIR] {
-        if has_files(fs, &dir.join(subdirectory))? {
+        if is_nonempty_dir(fs, &dir.join(subdirectory))? {
             return Err(incomplete_dir_error(
                 dir,
                 Cause::IdentityMissing { subdirectory },
@@ -95,7 +95,7 @@ fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineE
 }
 
 /// Returns true if `dir` exists and is not empty.
-fn has_files(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
+fn is_nonempty_dir(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
     match fs.list(dir) {
         Ok(names) => Ok(!names.is_empty()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -57,10 +57,10 @@ impl Incarnations {
 
     /// Adds a new incarnation.
     pub fn begin(&mut self, random: u64) {
-        let previous_count = self.ids.last().map_or(0, |last| last >> RANDOM_BITS);
-        let count = (previous_count + 1).min(u64::MAX >> RANDOM_BITS);
+        let previous_counter = self.ids.last().map_or(0, |last| last >> RANDOM_BITS);
+        let counter = (previous_counter + 1).min(u64::MAX >> RANDOM_BITS);
         self.ids
-            .push(count << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
+            .push(counter << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
         let excess = self.ids.len().saturating_sub(INCARNATIONS_MAX);
         self.ids.drain(..excess);
     }
@@ -73,8 +73,8 @@ impl Incarnations {
     /// Returns true if the incarnation belongs to this directory. Also true for any incarnation
     /// older than the oldest one retained.
     pub fn contains(&self, incarnation: u64) -> bool {
-        let oldest = self.ids.first().map_or(0, |first| first >> RANDOM_BITS);
-        incarnation >> RANDOM_BITS < oldest || self.ids.contains(&incarnation)
+        let oldest_counter = self.ids.first().map_or(0, |first| first >> RANDOM_BITS);
+        incarnation >> RANDOM_BITS < oldest_counter || self.ids.contains(&incarnation)
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -108,7 +108,7 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
 
 fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let (mut sessions, mut keys) = (0u64, 0u64);
-    let mut largest = 0;
+    let mut largest_value_bytes = 0;
     let verified = reader.verify_all(&mut |(key, value)| {
         let is_valid = Store::is_valid_row(key, value);
         // The first key byte is the row kind (see store/keys.rs): 3 is client data, and 2
@@ -118,7 +118,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
             Some(2) if key.get(1) == Some(&b'h') => sessions += 1,
             _ => {}
         }
-        largest = largest.max(value.len());
+        largest_value_bytes = largest_value_bytes.max(value.len());
         is_valid
     });
     verified.map_err(|e| snapshot_error(&e))?;
@@ -128,7 +128,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("version", crate::snapshot::VERSION)
         .string_field("id", &Hex(&header.id).to_string())
         .string_field("bootstrapId", &Hex(&header.bootstrap_id).to_string())
-        .string_field("cluster", &cluster_text(header.cluster))
+        .string_field("cluster", &format_cluster_id(header.cluster_id))
         .raw_field("group", header.group)
         .raw_field("index", header.index)
         .raw_field("term", header.term)
@@ -146,20 +146,17 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("rawBytes", summary.raw_bytes)
         .raw_field("keys", keys)
         .raw_field("sessions", sessions)
-        .raw_field("largestValueBytes", largest);
+        .raw_field("largestValueBytes", largest_value_bytes);
     Ok(object)
 }
 
 fn inspect_wal(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
-    let found = inspect_log(fs, path).map_err(|e| log_error(path, &e))?;
+    let log = inspect_log(fs, path).map_err(|e| log_error(path, &e))?;
     let mut object = JsonObject::with_kind("log");
     object
-        .raw_field("segments", found.segments)
-        .raw_field("bytes", found.bytes)
-        .raw_field(
-            "groups",
-            json_array(found.groups.iter().map(log_group_json)),
-        );
+        .raw_field("segments", log.segments)
+        .raw_field("bytes", log.bytes)
+        .raw_field("groups", json_array(log.groups.iter().map(log_group_json)));
     Ok(object)
 }
 
@@ -217,10 +214,10 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
 }
 
 /// Formats a cluster id. Returns an empty string if the cluster has no id yet.
-fn cluster_text(cluster: [u8; 16]) -> String {
-    match cluster {
-        [0, ..] if cluster == [0; 16] => String::new(),
-        _ => Hex(&cluster).to_string(),
+fn format_cluster_id(cluster_id: [u8; 16]) -> String {
+    match cluster_id {
+        [0, ..] if cluster_id == [0; 16] => String::new(),
+        _ => Hex(&cluster_id).to_string(),
     }
 }
 
@@ -230,20 +227,20 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
         return Ok("null".to_owned());
     }
     let groups = inspect_store(path).map_err(|e| store_open_error(path, &e))?;
-    Ok(json_array(groups.into_iter().map(|found| {
+    Ok(json_array(groups.into_iter().map(|group_info| {
         let mut object = JsonObject("{".to_owned());
         object
-            .raw_field("group", found.group)
-            .raw_field("index", found.applied.index)
-            .raw_field("term", found.applied.term)
-            .raw_field("revision", found.applied.revision)
-            .string_field("cluster", &cluster_text(found.applied.cluster_id))
-            .string_field("start", &Hex(&found.key_range.start).to_string())
-            .string_field("end", &Hex(&found.key_range.end).to_string())
-            .raw_field("system", found.key_range.system)
-            .raw_field("keys", found.keys)
-            .raw_field("sessions", found.sessions)
-            .raw_field("bytes", found.bytes);
+            .raw_field("group", group_info.group)
+            .raw_field("index", group_info.applied.index)
+            .raw_field("term", group_info.applied.term)
+            .raw_field("revision", group_info.applied.revision)
+            .string_field("cluster", &format_cluster_id(group_info.applied.cluster_id))
+            .string_field("start", &Hex(&group_info.key_range.start).to_string())
+            .string_field("end", &Hex(&group_info.key_range.end).to_string())
+            .raw_field("system", group_info.key_range.system)
+            .raw_field("keys", group_info.keys)
+            .raw_field("sessions", group_info.sessions)
+            .raw_field("bytes", group_info.bytes);
         object.finish()
     })))
 }

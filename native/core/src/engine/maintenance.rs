@@ -34,15 +34,15 @@ pub(crate) struct Maintenance {
     /// Groups whose logs have not yet been compacted as far as the caller allows.
     groups_to_compact: Mutex<FxHashSet<u32>>,
     /// Log bytes executed since this counter last triggered a flush.
-    unflushed_bytes: AtomicU64,
+    unflushed_log_bytes: AtomicU64,
     /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
     /// pending.
     flush_retry_at_ms: AtomicU64,
-    pub apply_runs: AtomicU64,
-    pub flush_runs: AtomicU64,
+    pub apply_count: AtomicU64,
+    pub flush_count: AtomicU64,
     pub flush_disk_full_count: AtomicU64,
     /// The store's `written_bytes` at the last check of free space.
-    written_at_space_check: AtomicU64,
+    written_bytes_at_space_check: AtomicU64,
     /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
     pub incarnations_file_lock: Mutex<()>,
     /// The store's size on disk at the last maintenance run.
@@ -61,7 +61,7 @@ struct Requests {
 const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
 
 impl Maintenance {
-    pub fn interrupt(&self) {
+    pub fn wake_thread(&self) {
         let _guard = self.requests.lock();
         self.wake.notify_all();
     }
@@ -88,12 +88,12 @@ impl Maintenance {
     /// if not, new writes are rejected.
     pub fn on_store_write(&self, core: &Core) {
         let written = core.store.written_bytes();
-        let last_checked = self.written_at_space_check.load(Ordering::Relaxed);
+        let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
         let checked_recently = (last_checked..last_checked + SPACE_CHECK_BYTES).contains(&written);
         if checked_recently || core.options.memory_disk.is_some() {
             return;
         }
-        self.written_at_space_check
+        self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
         let unflushed = core.store.unflushed_bytes();
         if unflushed >= self.jittered_threshold(core, core.options.memtable_bytes as u64) {
@@ -101,7 +101,7 @@ impl Maintenance {
         }
         let is_low = reserve::is_space_low(&core.dir, unflushed);
         if is_low {
-            core.is_reserve_short.store(true, Ordering::Relaxed);
+            core.is_reserve_below_target.store(true, Ordering::Relaxed);
         }
         if is_low || core.reserved_bytes.load(Ordering::Relaxed) < reserve::target_bytes(unflushed)
         {
@@ -118,19 +118,19 @@ impl Maintenance {
             return max;
         }
         let mut hasher = DefaultHasher::new();
-        let runs = self.flush_runs.load(Ordering::Relaxed);
-        (core.options.random_id(), runs).hash(&mut hasher);
+        let flush_count = self.flush_count.load(Ordering::Relaxed);
+        (core.options.random_id(), flush_count).hash(&mut hasher);
         max - hasher.finish() % (max / 2).max(1)
     }
 
     /// Counts executed log bytes, and requests a flush when they reach the threshold.
     pub fn on_executed(&self, core: &Core, bytes: usize) {
         let unflushed = self
-            .unflushed_bytes
+            .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
         if unflushed >= self.jittered_threshold(core, core.options.flush_log_bytes) {
-            self.unflushed_bytes.store(0, Ordering::Relaxed);
+            self.unflushed_log_bytes.store(0, Ordering::Relaxed);
             self.request_flush();
         }
     }
@@ -178,7 +178,7 @@ pub(crate) fn run(core: &Core) {
 }
 
 /// Writes any pending change of the incarnations file when the engine closes.
-pub(super) fn finish(core: &Core) {
+pub(super) fn on_close(core: &Core) {
     if std::mem::take(&mut core.maintenance.requests.lock().write_incarnations) {
         write_incarnations(core);
     }
@@ -200,7 +200,7 @@ fn release_reserve_if_low(core: &Core) -> bool {
     if is_low {
         reserve::release(&*core.fs, &core.dir);
         core.reserved_bytes.store(0, Ordering::Relaxed);
-        core.is_reserve_short.store(true, Ordering::Relaxed);
+        core.is_reserve_below_target.store(true, Ordering::Relaxed);
     }
     is_low
 }
@@ -215,7 +215,11 @@ fn refill_reserve(core: &Core) {
         let reserved = reserve::reserve_up_to(&*core.fs, &core.dir, target);
         core.reserved_bytes.store(reserved, Ordering::Relaxed);
         let is_short = reserved < target;
-        if core.is_reserve_short.swap(is_short, Ordering::Relaxed) != is_short {
+        if core
+            .is_reserve_below_target
+            .swap(is_short, Ordering::Relaxed)
+            != is_short
+        {
             core.subscribers.wake_all();
         }
     }
@@ -251,7 +255,7 @@ fn run_once(core: &Core, flush: bool) {
                 .flush_retry_at_ms
                 .store(0, Ordering::Relaxed);
             core.set_store_full(false);
-            core.maintenance.flush_runs.fetch_add(1, Ordering::Relaxed);
+            core.maintenance.flush_count.fetch_add(1, Ordering::Relaxed);
         }
         Ok(()) => {}
         Err(StoreError::DiskFull { .. }) => {
@@ -299,7 +303,7 @@ fn compact_logs(core: &Core) {
         let Some(group) = core.groups.read().get(&id).cloned() else {
             continue;
         };
-        let target = group.compactable.load(Ordering::Relaxed);
+        let target = group.compactable_index.load(Ordering::Relaxed);
         let to = target.min(core.store.flushed_index(id));
         if to > 0 {
             core.wal.compact(id, to);

@@ -57,7 +57,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use self::bit_rot::inject_bit_rot;
 pub use self::cause::{BackupDefect, Cause};
-pub use self::completions::{Notify, RESPONSE_HEAD_BYTES, RESULT_HEAD_BYTES};
+pub use self::completions::{Notify, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES};
 use self::core::Core;
 pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
@@ -157,7 +157,7 @@ impl Engine {
             return;
         };
         ENGINES.lock().remove(&self.token);
-        maintenance::finish(&core);
+        maintenance::on_close(&core);
         // Queued reads hold RocksDB snapshots, which keep the store open.
         core.read_queue.clear();
         core.apply_queue.clear();
@@ -255,33 +255,33 @@ fn validate_options(options: &Options) -> Result<(), EngineError> {
     )
 }
 
-type ThreadMain = fn(&Core);
+type ThreadEntryPoint = fn(&Core);
 
 fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
     if core.options.stepped {
         return Ok(Vec::new());
     }
-    let mut mains: Vec<(String, ThreadMain)> = vec![
+    let mut entry_points: Vec<(String, ThreadEntryPoint)> = vec![
         ("eraft-apply".to_owned(), apply::run),
         ("eraft-maint".to_owned(), maintenance::run),
         ("eraft-snapshot".to_owned(), snapshots::run),
     ];
     if core.options.memory_disk.is_none() {
-        mains.push(("eraft-reclaim".to_owned(), file_reclaim::run));
+        entry_points.push(("eraft-reclaim".to_owned(), file_reclaim::run));
     }
-    mains.extend(
+    entry_points.extend(
         (0..core.options.read_threads)
-            .map(|n| (format!("eraft-read-{n}"), reads::run as ThreadMain)),
+            .map(|n| (format!("eraft-read-{n}"), reads::run as ThreadEntryPoint)),
     );
-    mains
+    entry_points
         .into_iter()
-        .map(|(name, main)| {
+        .map(|(name, entry_point)| {
             let core = core.clone();
             thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || {
                     // A panic has already failed the engine.
-                    let _ = core.catch_panic(&name, || main(&core));
+                    let _ = core.catch_panic(&name, || entry_point(&core));
                 })
                 .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))
         })

@@ -33,7 +33,7 @@ pub(super) const STORE_DIR: &str = "store";
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
 /// If the store is configured to flush very often, so that it opens quickly, new WAL segments stay
 /// small until the WAL exceeds this size.
-const SHORT_LOG_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
+const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
 /// the first split.
 pub const META_GROUP: u32 = 1;
@@ -52,12 +52,12 @@ pub struct GroupRecovery {
 /// Opens the data directory, or formats it if it is empty.
 pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
-    let memory = options
+    let in_memory_disk = options
         .memory_disk
         .as_deref()
         .map(memory_disk::disk)
         .transpose()?;
-    let fs: Arc<dyn FileSystem> = match &memory {
+    let fs: Arc<dyn FileSystem> = match &in_memory_disk {
         Some(disk) => disk.files.clone(),
         None => Arc::new(RealFileSystem),
     };
@@ -73,7 +73,7 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     if is_formatted {
         reserve::release(&*fs, &dir);
     }
-    let opened = open_locked(options, dir.clone(), fs.clone(), memory, lock);
+    let opened = open_locked(options, dir.clone(), fs.clone(), in_memory_disk, lock);
     if is_formatted || opened.is_ok() {
         let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::RESERVE_BYTES);
         if let Ok((core, _)) = &opened {
@@ -87,7 +87,7 @@ fn open_locked(
     options: Options,
     dir: PathBuf,
     fs: Arc<dyn FileSystem>,
-    memory: Option<NamedDisk>,
+    in_memory_disk: Option<NamedDisk>,
     lock: DirLock,
 ) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
     let identity = load_or_create_identity(&*fs, &dir, &options)?;
@@ -98,7 +98,12 @@ fn open_locked(
         Clock::Real(Instant::now())
     };
     let subscribers = Arc::new(Subscribers::default());
-    let store = open_store(&dir, &options, &identity, memory.map(|disk| disk.store))?;
+    let store = open_store(
+        &dir,
+        &options,
+        &identity,
+        in_memory_disk.map(|disk| disk.store),
+    )?;
     let open_wal = || open_log(&fs, &dir, &options, &clock, &subscribers, &store);
     let (wal, mut logs) =
         reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
@@ -163,7 +168,7 @@ fn open_log(
         segment_bytes: options.segment_bytes,
         segment_bytes_first: Some(FIRST_SEGMENT_BYTES.min(options.segment_bytes)),
         growth_threshold_bytes: match options.flush_log_bytes <= FIRST_SEGMENT_BYTES {
-            true => SHORT_LOG_BYTES,
+            true => SMALL_WAL_BYTES,
             false => 0,
         },
         tail_bytes: options.tail_bytes,
@@ -199,16 +204,16 @@ pub(super) fn open_store(
     dir: &Path,
     options: &Options,
     identity: &Identity,
-    memory: Option<MemoryDisk>,
+    in_memory_disk: Option<MemoryDisk>,
 ) -> Result<Store, EngineError> {
     let path = dir.join(STORE_DIR);
     let limits = StoreLimits::default();
-    let sessions_max = memory.as_ref().map(MemoryDisk::sessions_max);
+    let sessions_max = in_memory_disk.as_ref().map(MemoryDisk::sessions_max);
     let store_options = StoreOptions {
         cache_bytes: options.cache_bytes,
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,
-        memory_disk: memory,
+        memory_disk: in_memory_disk,
         snapshot_id_seed: options.entropy_u64(24).rotate_left(32),
         limits: StoreLimits {
             read_snapshots_max: options.read_snapshots_max,

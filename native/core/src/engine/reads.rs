@@ -46,7 +46,7 @@ pub(crate) enum ReadRequest {
     /// One part of a snapshot. `bytes` is its estimated size.
     SnapshotPart {
         id: SnapshotId,
-        number: u32,
+        part_number: u32,
         bytes: usize,
     },
 }
@@ -82,7 +82,7 @@ pub(crate) struct ReadQueue {
 }
 
 impl ReadQueue {
-    pub fn interrupt(&self) {
+    pub fn wake_threads(&self) {
         let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
@@ -126,7 +126,7 @@ pub(crate) fn run(core: &Core) {
         };
         job.completions
             .wait_for_responses_capacity(&|| core.stopped());
-        response(core, job);
+        serve(core, job);
     }
 }
 
@@ -136,12 +136,12 @@ pub(crate) fn step(core: &Core) -> bool {
     let job = core.read_queue.jobs.lock().pop_front();
     let had_job = job.is_some();
     if let Some(job) = job {
-        response(core, job);
+        serve(core, job);
     }
     had_job
 }
 
-fn response(core: &Core, job: Job) {
+fn serve(core: &Core, job: Job) {
     let mut response = Response::new(job.tag);
     let outcome = match job.request {
         ReadRequest::Read { snapshot, batch } => core
@@ -179,9 +179,11 @@ fn response(core: &Core, job: Job) {
             .read(group, from, to, bytes_max)
             .map(|records| response.bytes.extend_from_slice(&records))
             .map_err(|e| wal_read_error(&e)),
-        ReadRequest::SnapshotPart { id, number, .. } => {
-            snapshots::read_part(core, &id, number, &mut response.bytes)
-        }
+        ReadRequest::SnapshotPart {
+            id,
+            part_number: number,
+            ..
+        } => snapshots::read_part(core, &id, number, &mut response.bytes),
     };
     if let Err(error) = outcome {
         response = Response::from_error(job.tag, &error);

@@ -12,33 +12,38 @@ const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
 /// Applies the group's entries from its applied index + 1 up to `last_index`.
 ///
 /// @throws ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL
-pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<(), EngineError> {
+pub(super) fn replay(
+    wal: &Wal,
+    store: &Store,
+    group: u32,
+    last_index: u64,
+) -> Result<(), EngineError> {
     let mode = ApplyMode {
-        results: false,
+        wants_results: false,
         no_slowdown: false,
     };
-    let mut next = store.applied(group).index + 1;
-    while next <= last {
-        let entries = wal.read(group, next, last, READ_BATCH_BYTES);
-        let entries =
-            entries.map_err(|e| replay_error(next, ErrorCode::DataDamaged, &e.to_string()))?;
+    let mut next_index = store.applied(group).index + 1;
+    while next_index <= last_index {
+        let entries = wal.read(group, next_index, last_index, READ_BATCH_BYTES);
+        let entries = entries
+            .map_err(|e| replay_error(next_index, ErrorCode::DataDamaged, &e.to_string()))?;
         let mut records = record::records_trusted(&entries).map_while(Result::ok);
         let applied = store
             .apply(group, &mut records, mode, &mut Vec::new())
             .map_err(|error| match error {
                 StoreError::InvalidEntry { .. } => {
-                    replay_error(next, ErrorCode::CannotApply, &error.to_string())
+                    replay_error(next_index, ErrorCode::CannotApply, &error.to_string())
                 }
                 other => store_error(&other),
             })?;
-        if applied.index < next {
+        if applied.index < next_index {
             return Err(replay_error(
-                next,
+                next_index,
                 ErrorCode::DataDamaged,
                 "the entry is missing",
             ));
         }
-        next = applied.index + 1;
+        next_index = applied.index + 1;
     }
     Ok(())
 }

@@ -26,7 +26,9 @@ use super::lock::{DirLock, LOCK_FILE, io_error};
 use super::memory_disk;
 use super::open::{LOG_DIR, META_GROUP, STORE_DIR, open_store};
 use super::options::Options;
-use super::snapshots::{SNAPSHOT_DIR, applied_of, find_backup_defect, scope_of, snapshot_error};
+use super::snapshots::{
+    SNAPSHOT_DIR, applied_position_of, find_backup_defect, key_range_of, snapshot_error,
+};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
 use crate::store::{AppliedPosition, LogBase, StagedState, Store};
 use crate::sys::{self, FileSystem, RealFileSystem};
@@ -63,7 +65,9 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
             .map_err(|e| snapshot_error(&e))?;
     }
     check_backup_complete(&shards, file)?;
-    let applied = shards.iter().map(|shard| applied_of(shard.header()));
+    let applied = shards
+        .iter()
+        .map(|shard| applied_position_of(shard.header()));
     check_restorable(
         applied
             .reduce(AppliedPosition::max_with)
@@ -71,12 +75,12 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
         &conf,
         file,
     )?;
-    let id = shards[0].header().id; // unique to this backup
-    create_cluster_dir(options, id, |store| {
+    let backup_id = shards[0].header().id; // unique to this backup
+    create_cluster_dir(options, backup_id, |store| {
         let merged = store.create_staged_state();
         for shard in &mut shards {
-            let (group, scope) = (shard.header().group, scope_of(shard.header()));
-            let staged = store.stage_shard_for_merge(&merged, &scope, group == META_GROUP);
+            let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
+            let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
             load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }
         store
@@ -133,7 +137,7 @@ pub(super) fn check_restorable(
 /// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn create_cluster_dir(
     options: Options,
-    origin: [u8; 16],
+    origin_id: [u8; 16],
     populate: impl FnOnce(&Store) -> Result<Vec<u8>, EngineError>,
 ) -> Result<(), EngineError> {
     let fs = file_system_for(&options)?;
@@ -145,18 +149,23 @@ pub(super) fn create_cluster_dir(
     sys::write_file_durably(&*fs, &dir.join(RESTORING_FILE), b"")
         .map_err(|e| io_error(&dir, &e))?;
     let identity = Identity {
-        bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin),
+        bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin_id),
         node_id: options.node_id,
         uid: options.new_uid(),
         uninitialized: true,
-        origin_id: origin,
+        origin_id,
     };
-    let memory = options
+    let in_memory_disk = options
         .memory_disk
         .as_deref()
         .map(memory_disk::disk)
         .transpose()?;
-    let store = open_store(&dir, &options, &identity, memory.map(|disk| disk.store))?;
+    let store = open_store(
+        &dir,
+        &options,
+        &identity,
+        in_memory_disk.map(|disk| disk.store),
+    )?;
     let conf = populate(&store)?;
     start_new_history(&store, conf)?;
     drop(store);
@@ -186,7 +195,13 @@ pub(super) fn load_snapshot(
     }
     let header = reader.header();
     store
-        .install_state(group, staged, scope_of(header), applied_of(header), &[])
+        .install_state(
+            group,
+            staged,
+            key_range_of(header),
+            applied_position_of(header),
+            &[],
+        )
         .map_err(|e| store_error(&e))
 }
 

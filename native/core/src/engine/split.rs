@@ -57,11 +57,11 @@ pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
             Ok(()) => {}
         }
         let log = core.wal.group(child.group);
-        let last = log.map_or(0, |log| log.last_index);
+        let last_index = log.map_or(0, |log| log.last_index);
         let conf = (child.applied.index, child.conf.clone());
         let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
         core.group(child.group)
-            .reset_to_snapshot(&child.applied, conf, last);
+            .reset_to_snapshot(&child.applied, conf, last_index);
         unreported.push(child);
         core.split_children.count.fetch_add(1, Ordering::Release);
         core.subscribers.wake_all();

@@ -27,7 +27,7 @@ use super::open::META_GROUP;
 use super::options::Options;
 use super::replay::replay;
 use super::restore::{self, check_restorable, create_cluster_dir};
-use super::snapshots::{scope_of, snapshot_error};
+use super::snapshots::{key_range_of, snapshot_error};
 use crate::snapshot::{Reader, SnapshotId};
 use crate::store::{AppliedPosition, KeyRange, StagedState, Store};
 
@@ -76,12 +76,12 @@ pub fn recover_data_dir(
             )),
             ..options
         };
-        let mut origin: [u8; 16] = options.random_id();
+        let mut origin_id: [u8; 16] = options.random_id();
         // The new bootstrap id is the configured one XOR the origin id. These zeros preserve its
         // first half, which says whether the cluster is a key-value store or runs a custom state
         // machine.
-        origin[..8].fill(0);
-        create_cluster_dir(options, origin, |store| {
+        origin_id[..8].fill(0);
+        create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
             for shard in &mut surviving_shards(core, snapshots)? {
                 recover_shard(core, store, &merged, shard)?;
@@ -100,7 +100,7 @@ pub fn recover_data_dir(
 /// The survivor's data for one shard.
 struct SurvivingShard {
     group: u32,
-    scope: KeyRange,
+    key_range: KeyRange,
     /// A snapshot that is newer than the shard's store and log.
     received_snapshot: Option<Reader>,
 }
@@ -111,16 +111,16 @@ fn surviving_shards(
     core: &Core,
     snapshots: &[SnapshotId],
 ) -> Result<Vec<SurvivingShard>, EngineError> {
-    let mut surviving_shards = Vec::new();
+    let mut shards = Vec::new();
     for id in snapshots {
         let found = core.snapshots.catalog.lock().find(id).cloned();
         let Some(found) = found else {
             return Err(EngineError::bad_request("the snapshot does not exist"));
         };
         let reader = Reader::open(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
-        surviving_shards.push(SurvivingShard {
+        shards.push(SurvivingShard {
             group: reader.header().group,
-            scope: scope_of(reader.header()),
+            key_range: key_range_of(reader.header()),
             received_snapshot: Some(reader),
         });
     }
@@ -128,14 +128,14 @@ fn surviving_shards(
     if !groups.contains(&META_GROUP) {
         groups.push(META_GROUP); // its data may be entirely in the log
     }
-    groups.retain(|group| surviving_shards.iter().all(|shard| shard.group != *group));
-    surviving_shards.extend(groups.into_iter().map(|group| SurvivingShard {
+    groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
+    shards.extend(groups.into_iter().map(|group| SurvivingShard {
         group,
-        scope: core.store.key_range_and_size(group).unwrap_or_default().0,
+        key_range: core.store.key_range_and_size(group).unwrap_or_default().0,
         received_snapshot: None,
     }));
-    surviving_shards.sort_by(|a, b| (&a.scope.start, a.group).cmp(&(&b.scope.start, b.group)));
-    Ok(surviving_shards)
+    shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
+    Ok(shards)
 }
 
 /// Copies the shard into `store` under the same group id, with its keys in `merged`, and replays
@@ -146,16 +146,16 @@ fn recover_shard(
     merged: &StagedState,
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
-    let staged = store.stage_shard_for_merge(merged, &shard.scope, shard.group == META_GROUP);
+    let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {
         return restore::load_snapshot(store, shard.group, &staged, reader);
     }
     copy_applied_state(core, store, shard.group, &staged)?;
-    let last = core
+    let last_index = core
         .group(shard.group)
         .durable_index(core.wal.durable_seq());
-    replay(&core.wal, store, shard.group, last)
+    replay(&core.wal, store, shard.group, last_index)
 }
 
 /// Copies the group's applied state into `store`.
@@ -166,13 +166,13 @@ fn copy_applied_state(
     staged: &StagedState,
 ) -> Result<(), EngineError> {
     let Some(mut export) = core.store.export(group) else {
-        let (scope, applied) = (KeyRange::default(), AppliedPosition::default());
-        return activate_state(store, group, staged, scope, applied); // all data is in the log
+        let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
+        return activate_state(store, group, staged, key_range, applied); // all data is in the log
     };
     let mut is_done = false;
     while !is_done {
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        let exported = export.rows(&mut |key, value| {
+        let exported = export.visit_rows(&mut |key, value| {
             bytes += key.len() + value.len();
             rows.push((key.to_vec(), value.to_vec()));
             bytes >= COPY_BATCH_BYTES
@@ -183,18 +183,18 @@ fn copy_applied_state(
             .add_rows(staged, &mut rows)
             .map_err(|e| store_error(&e))?;
     }
-    let (scope, applied) = (export.key_range().clone(), export.applied());
-    activate_state(store, group, staged, scope, applied)
+    let (key_range, applied) = (export.key_range().clone(), export.applied());
+    activate_state(store, group, staged, key_range, applied)
 }
 
 fn activate_state(
     store: &Store,
     group: u32,
     staged: &StagedState,
-    scope: KeyRange,
+    key_range: KeyRange,
     applied: AppliedPosition,
 ) -> Result<(), EngineError> {
     store
-        .install_state(group, staged, scope, applied, &[])
+        .install_state(group, staged, key_range, applied, &[])
         .map_err(|e| store_error(&e))
 }

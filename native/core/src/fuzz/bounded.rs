@@ -12,11 +12,11 @@ const MUTATIONS_PER_SEQUENCE: usize = 32;
 
 /// Defines one test for each `name: target, number of mutation sequences;` line.
 macro_rules! tests {
-    ($($name:ident: $target:expr, $walks:expr;)*) => {$(
+    ($($name:ident: $target:expr, $sequences:expr;)*) => {$(
         #[test]
         fn $name() {
             let seed = crate::test_seed();
-            $target.iter().for_each(|decoder| fuzz(decoder, seed, $walks));
+            $target.iter().for_each(|decoder| fuzz(decoder, seed, $sequences));
         }
     )*};
 }
@@ -56,21 +56,25 @@ fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
             )
         })
     };
-    for (number, sample) in (decoder.samples)().iter().enumerate() {
-        assert!(run(sample), "{name} rejects its sample {number}");
+    for (sample_index, sample) in (decoder.samples)().iter().enumerate() {
+        assert!(run(sample), "{name} rejects its sample {sample_index}");
     }
     let corpus = decoder.corpus();
     for input in &corpus {
         (0..=input.len()).for_each(|end| _ = run(&input[..end]));
     }
     let (mut prng, mut accepted) = (Prng::new(seed), 0);
-    let mut below = |bound: usize| prng.below(bound as u64) as usize;
+    let mut random_below = |bound: usize| prng.below(bound as u64) as usize;
     for mut input in corpus.iter().cycle().take(sequences).cloned() {
         for _ in 0..MUTATIONS_PER_SEQUENCE {
             let mut mutated = input.clone();
             // Apply one mutation, or two in a third of the cases.
-            for _ in 0..=below(3) / 2 {
-                mutate(&mut mutated, &corpus[below(corpus.len())], &mut below);
+            for _ in 0..=random_below(3) / 2 {
+                mutate(
+                    &mut mutated,
+                    &corpus[random_below(corpus.len())],
+                    &mut random_below,
+                );
             }
             if run(&mutated) {
                 accepted += usize::from(mutated != input);

@@ -71,7 +71,7 @@ impl Decoder {
         }
     }
 
-    pub(crate) const fn with_memory(self, base_allowance_bytes: usize) -> Decoder {
+    pub(crate) const fn with_base_allowance(self, base_allowance_bytes: usize) -> Decoder {
         Decoder {
             base_allowance_bytes,
             ..self

@@ -30,7 +30,7 @@ impl Request<'_> {
             ("eval_ro", [source, key_count, script_args @ ..]) => {
                 self.eval(source, key_count, script_args, true)
             }
-            ("script", [_load, source]) => self.compile(source),
+            ("script", [_load, source]) => self.script_load(source),
             ("watch", [key]) => self.watch_token(key).map(Reply::Bulk),
             (name, _) => self.dispatch(name, args),
         };
@@ -45,11 +45,11 @@ impl Request<'_> {
     /// time changes.
     pub(crate) fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
         let entry = self.keys.get(key)?;
-        let expiry_time = |expires| self.keys.to_shard_time(key, expires);
-        let numbers = entry.map_or([0; 2], |entry| {
-            [entry.revision, entry.expires.map_or(0, expiry_time)]
+        let shard_time = |expires| self.keys.to_shard_time(key, expires);
+        let revision_and_expiry = entry.map_or([0; 2], |entry| {
+            [entry.revision, entry.expires.map_or(0, shard_time)]
         });
-        Ok(numbers.map(u64::to_le_bytes).concat())
+        Ok(revision_and_expiry.map(u64::to_le_bytes).concat())
     }
 
     /// Executes one of the commands that are available to both clients and scripts.
@@ -79,11 +79,11 @@ impl Request<'_> {
             }
             ("append", [key, suffix]) => self.append(key, suffix),
             ("setrange", [key, offset, patch]) => self.set_range(key, integer(offset)?, patch),
-            ("incr", [key]) => self.add(key, 1),
-            ("decr", [key]) => self.add(key, -1),
-            ("incrby", [key, delta]) => self.add(key, integer(delta)?),
-            ("decrby", [key, delta]) => self.subtract(key, integer(delta)?),
-            ("incrbyfloat", [key, delta]) => self.add_float(key, delta),
+            ("incr", [key]) => self.incr_by(key, 1),
+            ("decr", [key]) => self.incr_by(key, -1),
+            ("incrby", [key, delta]) => self.incr_by(key, integer(delta)?),
+            ("decrby", [key, delta]) => self.decr_by(key, integer(delta)?),
+            ("incrbyfloat", [key, delta]) => self.incr_by_float(key, delta),
             ("del" | "unlink", [_, ..]) | ("delex", [_]) => self.count_existing(args, true),
             ("delex", [key, condition, value]) => self.delete_if(key, condition, value),
             ("delex", _) => command_error("wrong number of arguments for 'delex' command"),
@@ -177,16 +177,16 @@ impl Request<'_> {
 
     /// Implements EXISTS, and DEL if `should_delete` is set.
     fn count_existing(&mut self, keys: &[&[u8]], should_delete: bool) -> RedisResult {
-        let mut count_existing = 0;
+        let mut count = 0;
         for key in keys {
             if self.keys.get(key)?.is_some() {
-                count_existing += 1;
+                count += 1;
                 if should_delete {
                     self.keys.delete(key, Event::Plain)?;
                 }
             }
         }
-        Ok(Reply::Integer(count_existing))
+        Ok(Reply::Integer(count))
     }
 
     /// Implements RENAME, and RENAMENX if `overwrite` is false. Returns true if the key was moved.

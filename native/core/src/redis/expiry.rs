@@ -11,7 +11,7 @@ use super::{Event, RedisResult, Reply, Request, command_error};
 /// constants are named after the options of SET.
 #[derive(Clone, Copy)]
 pub(super) struct TimeUnit {
-    ms: i64,
+    ms_per_unit: i64,
     is_absolute: bool,
 }
 
@@ -21,8 +21,11 @@ impl TimeUnit {
     pub(super) const EXAT: TimeUnit = TimeUnit::new(1000, true);
     pub(super) const PXAT: TimeUnit = TimeUnit::new(1, true);
 
-    const fn new(ms: i64, is_absolute: bool) -> TimeUnit {
-        TimeUnit { ms, is_absolute }
+    const fn new(ms_per_unit: i64, is_absolute: bool) -> TimeUnit {
+        TimeUnit {
+            ms_per_unit,
+            is_absolute,
+        }
     }
 
     pub(super) fn from_option(option: &str) -> Option<TimeUnit> {
@@ -36,40 +39,40 @@ impl TimeUnit {
     }
 }
 
-fn invalid_expire_time<T>(name: &str) -> RedisResult<T> {
-    command_error(format!("invalid expire time in '{name}' command"))
+fn invalid_expire_time<T>(command_name: &str) -> RedisResult<T> {
+    command_error(format!("invalid expire time in '{command_name}' command"))
 }
 
 impl Request<'_> {
     /// Converts a TTL or timestamp argument to an expiry time in log time. A time in the past
     /// yields the current log time.
-    fn expiry_time(&self, name: &str, unit: TimeUnit, time: i64) -> RedisResult<u64> {
+    fn expiry_time(&self, command_name: &str, unit: TimeUnit, time: i64) -> RedisResult<u64> {
         let origin_ms = if unit.is_absolute {
             0
         } else {
             self.received_at_ms
         };
         match time
-            .checked_mul(unit.ms)
+            .checked_mul(unit.ms_per_unit)
             .and_then(|ms| ms.checked_add(origin_ms))
         {
             Some(unix_ms) => {
                 Ok(self.keys.now() + unix_ms.saturating_sub(self.received_at_ms).max(0) as u64)
             }
-            None => invalid_expire_time(name),
+            None => invalid_expire_time(command_name),
         }
     }
 
     /// Like `expiry_time`, but parses `time` and rejects a value that is not positive.
     pub(super) fn positive_expiry_time(
         &self,
-        name: &str,
+        command_name: &str,
         unit: TimeUnit,
         time: &[u8],
     ) -> RedisResult<u64> {
         match integer(time)? {
-            time @ 1.. => self.expiry_time(name, unit, time),
-            _ => invalid_expire_time(name),
+            time @ 1.. => self.expiry_time(command_name, unit, time),
+            _ => invalid_expire_time(command_name),
         }
     }
 
@@ -84,7 +87,7 @@ impl Request<'_> {
 
     pub(super) fn expire(
         &mut self,
-        name: &str,
+        command_name: &str,
         key: &[u8],
         unit: TimeUnit,
         time: &[u8],
@@ -114,7 +117,7 @@ impl Request<'_> {
         if gt && lt {
             return command_error("GT and LT options at the same time are not compatible");
         }
-        let expires_at = self.expiry_time(name, unit, integer(time)?)?;
+        let expires_at = self.expiry_time(command_name, unit, integer(time)?)?;
         let conditions_hold = self
             .keys
             .get(key)?
@@ -150,7 +153,7 @@ impl Request<'_> {
             }
             _ => return command_error(SYNTAX_ERROR),
         }
-        Ok(Reply::value(old))
+        Ok(Reply::value_or_null(old))
     }
 
     /// Implements TTL, PTTL, EXPIRETIME and PEXPIRETIME, rounding to the nearest unit. Replies -2
@@ -166,8 +169,9 @@ impl Request<'_> {
                     } else {
                         0
                     };
-                    (origin_ms + unit.ms / 2).saturating_add_unsigned(expires_at - self.keys.now())
-                        / unit.ms
+                    (origin_ms + unit.ms_per_unit / 2)
+                        .saturating_add_unsigned(expires_at - self.keys.now())
+                        / unit.ms_per_unit
                 }
             },
         ))

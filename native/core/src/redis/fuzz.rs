@@ -12,14 +12,15 @@ use crate::fuzz::{Decoder, Target, text_samples};
 
 pub(crate) const REDIS: Target = &[
     // SETRANGE can create a value of the maximum size from a few bytes of input.
-    Decoder::new("redis-command", || text_samples(COMMANDS), command).with_memory(2 << 20),
+    Decoder::new("redis-command", || text_samples(COMMANDS), fuzz_command)
+        .with_base_allowance(2 << 20),
     Decoder::new(
         "glob",
         || text_samples(&["user:*:[a-c]? user:12:bx", "\\*[^x\\]]* *ab"]),
         |bytes| {
-            let (pattern, text) = split_at_space(bytes);
-            glob::matches(pattern, text)
-                .then(|| assert!(text.starts_with(glob::literal_prefix(pattern))))
+            let (fuzz_lua_pattern, text) = split_at_space(bytes);
+            glob::matches(fuzz_lua_pattern, text)
+                .then(|| assert!(text.starts_with(glob::literal_prefix(fuzz_lua_pattern))))
                 .is_some()
         },
     ),
@@ -31,17 +32,17 @@ pub(crate) const REDIS: Target = &[
                 "%b()()[^%s,a-c]-%f[%w].? (x(y))--z",
             ])
         },
-        pattern,
+        fuzz_lua_pattern,
     ),
     Decoder::new(
         "cjson",
         || text_samples(&[r#"{"a":[1,-2.5e3,null],"\u00e9":true}"#, r#"[{},"x\n"]"#]),
-        json,
+        fuzz_json,
     ),
 ];
 /// Needs extra memory because the sandbox caches compiled scripts.
 pub(crate) const SCRIPT: Decoder =
-    Decoder::new("script", || text_samples(SCRIPTS), script).with_memory(4 << 20);
+    Decoder::new("script", || text_samples(SCRIPTS), fuzz_script).with_base_allowance(4 << 20);
 
 const COMMANDS: &[&str] = &[
     "set a b xx get ex 10",
@@ -80,7 +81,7 @@ const SCRIPTS: &[&str] = &[
 ];
 
 /// Runs a space-separated command, and checks that a failed command writes nothing.
-fn command(bytes: &mut [u8]) -> bool {
+fn fuzz_command(bytes: &mut [u8]) -> bool {
     let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
     let mut keys = MockKeys::new(4 * 1024);
     match keys.request().run(args[0], &args[1..]) {
@@ -95,7 +96,7 @@ fn command(bytes: &mut [u8]) -> bool {
 
 /// Runs a script twice and checks that the results are identical. The second run uses the compile
 /// cache, as another replica might.
-fn script(source: &mut [u8]) -> bool {
+fn fuzz_script(source: &mut [u8]) -> bool {
     let run = || {
         let mut keys = MockKeys::new(64 * 1024);
         let reply = keys.request().run(b"eval", &[source, b"1", b"n", b"word"]);
@@ -106,7 +107,7 @@ fn script(source: &mut [u8]) -> bool {
     result.is_ok_and(|(reply, ..)| !reply.starts_with(b"-"))
 }
 
-fn pattern(bytes: &mut [u8]) -> bool {
+fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
     let (pattern, text) = split_at_space(bytes);
     let args = [
         Value::text(text),
@@ -121,7 +122,7 @@ fn pattern(bytes: &mut [u8]) -> bool {
     result.is_ok()
 }
 
-fn json(text: &mut [u8]) -> bool {
+fn fuzz_json(text: &mut [u8]) -> bool {
     let call = |name: &[u8], args: &[Value<'_>]| {
         call_library(&mut MockKeys::new(4 * 1024).request(), name, args)
     };

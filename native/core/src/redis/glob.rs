@@ -42,13 +42,13 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
 fn match_set(mut items: &[u8], byte: u8, expect_member: bool) -> Option<&[u8]> {
     let mut is_member = false;
     loop {
-        let (a, b, rest) = match items {
+        let (range_start, range_end, rest) = match items {
             [b']', rest @ ..] | rest @ [] => return (is_member == expect_member).then_some(rest),
             [b'\\', literal, rest @ ..] => (literal, literal, rest),
-            [a, b'-', b, rest @ ..] => (a, b, rest),
+            [range_start, b'-', range_end, rest @ ..] => (range_start, range_end, rest),
             [literal, rest @ ..] => (literal, literal, rest),
         };
-        is_member |= (a.min(b)..=a.max(b)).contains(&&byte);
+        is_member |= (range_start.min(range_end)..=range_start.max(range_end)).contains(&&byte);
         items = rest;
     }
 }

@@ -30,26 +30,26 @@ impl Reply {
         Reply::Integer(count.into() as i64)
     }
 
-    pub(super) fn value(entry: Option<super::Entry>) -> Reply {
+    pub(super) fn value_or_null(entry: Option<super::Entry>) -> Reply {
         entry.map_or(Reply::Null, |entry| Reply::Bulk(entry.value))
     }
 
     pub(crate) fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
             Reply::Null if resp3 => write_line(b'_', b"", out),
-            Reply::Null => number('$', -1, out),
+            Reply::Null => write_number('$', -1, out),
             Reply::Status(text) => write_line(b'+', text, out),
             Reply::Error(text) => write_line(b'-', text, out),
-            Reply::Integer(integer) => number(':', *integer, out),
+            Reply::Integer(integer) => write_number(':', *integer, out),
             Reply::Bulk(bytes) => {
-                number('$', bytes.len() as i64, out);
+                write_number('$', bytes.len() as i64, out);
                 out.extend_from_slice(bytes);
                 out.extend_from_slice(b"\r\n");
             }
             Reply::Boolean(boolean) if resp3 => {
                 write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
             }
-            Reply::Boolean(boolean) => number(':', (*boolean).into(), out),
+            Reply::Boolean(boolean) => write_number(':', (*boolean).into(), out),
             Reply::Double(double) => match double.to_string().to_lowercase() {
                 text if resp3 => write_line(b',', text.as_bytes(), out),
                 text => Reply::Bulk(text.into()).encode(resp3, out),
@@ -57,9 +57,9 @@ impl Reply {
             Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
                 let count = items.len() as i64;
                 match self {
-                    Reply::Map(_) if resp3 => number('%', count / 2, out),
-                    Reply::Set(_) if resp3 => number('~', count, out),
-                    _ => number('*', count, out),
+                    Reply::Map(_) if resp3 => write_number('%', count / 2, out),
+                    Reply::Set(_) if resp3 => write_number('~', count, out),
+                    _ => write_number('*', count, out),
                 }
                 items.iter().for_each(|item| item.encode(resp3, out));
             }
@@ -67,12 +67,12 @@ impl Reply {
     }
 }
 
-fn number(kind: char, number: i64, out: &mut Vec<u8>) {
-    write!(out, "{kind}{number}\r\n").expect("writing to a Vec cannot fail");
+fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {
+    write!(out, "{type_prefix}{number}\r\n").expect("writing to a Vec cannot fail");
 }
 
-fn write_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
-    out.push(kind);
+fn write_line(type_prefix: u8, text: &[u8], out: &mut Vec<u8>) {
+    out.push(type_prefix);
     out.extend(text.iter().map(|&byte| match byte {
         b'\r' | b'\n' => b' ',
         _ => byte,

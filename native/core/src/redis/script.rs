@@ -48,7 +48,7 @@ impl Request<'_> {
 
     /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The node that
     /// received the command stores the source.
-    pub(super) fn compile(&mut self, source: &[u8]) -> RedisResult {
+    pub(super) fn script_load(&mut self, source: &[u8]) -> RedisResult {
         lua::check_compiles(self.strip_shebang(source)?.0, self)?;
         Ok(Reply::Bulk(lua::sha1(source).into()))
     }
@@ -83,8 +83,8 @@ impl Request<'_> {
 
 /// A host that provides only the library functions, which do not access keys.
 impl ScriptHost for Request<'_> {
-    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
-        self.keys.charge(bytes)
+    fn charge(&mut self, cost: usize) -> RedisResult<()> {
+        self.keys.charge(cost)
     }
 
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
@@ -106,8 +106,8 @@ struct Script<'s, 'k> {
 }
 
 impl ScriptHost for Script<'_, '_> {
-    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
-        self.request.keys.charge(bytes)
+    fn charge(&mut self, cost: usize) -> RedisResult<()> {
+        self.request.keys.charge(cost)
     }
 
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
@@ -117,7 +117,7 @@ impl ScriptHost for Script<'_, '_> {
                 return Ok(self.input.map(list).into());
             }
             (b"command", _) => {
-                let reply = match self.command(args) {
+                let reply = match self.run_command(args) {
                     Err(RedisError::Error(text)) => Reply::Error(text.into()),
                     other => other?,
                 };
@@ -138,7 +138,7 @@ impl ScriptHost for Script<'_, '_> {
 }
 
 impl Script<'_, '_> {
-    fn command(&mut self, args: &[Value<'_>]) -> RedisResult {
+    fn run_command(&mut self, args: &[Value<'_>]) -> RedisResult {
         let Some(argv) = args.iter().map(Value::as_bytes).collect::<Option<Vec<_>>>() else {
             return command_error("Lua redis lib command arguments must be strings or integers");
         };
@@ -199,14 +199,14 @@ impl Script<'_, '_> {
             [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
             [_, _, Some(Value::Number(number)), ..] => Ok(Reply::Double(*number)),
             [.., Some(Value::Table(map)), _] => self
-                .replies(map.iter().flat_map(|(key, value)| [key, value]))
+                .lua_to_replies(map.iter().flat_map(|(key, value)| [key, value]))
                 .map(Reply::Map),
-            [.., Some(Value::Table(set))] => {
-                self.replies(set.iter().map(|(key, _)| key)).map(Reply::Set)
-            }
+            [.., Some(Value::Table(set))] => self
+                .lua_to_replies(set.iter().map(|(key, _)| key))
+                .map(Reply::Set),
             _ => self
-                .replies(
-                    lua::items(pairs, pairs.len())
+                .lua_to_replies(
+                    lua::array_items(pairs, pairs.len())
                         .into_iter()
                         .map_while(|item| item),
                 )
@@ -214,7 +214,7 @@ impl Script<'_, '_> {
         }
     }
 
-    fn replies<'v>(
+    fn lua_to_replies<'v>(
         &mut self,
         values: impl Iterator<Item = &'v Value<'v>>,
     ) -> RedisResult<Vec<Reply>> {

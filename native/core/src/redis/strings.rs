@@ -7,7 +7,7 @@ use super::{Event, RedisResult, Reply, Request, command_error};
 /// The maximum number of decimal places in the result of INCRBYFLOAT.
 const DECIMALS_MAX: usize = 17;
 
-fn float(arg: &[u8]) -> RedisResult<f64> {
+fn to_float(arg: &[u8]) -> RedisResult<f64> {
     match str::from_utf8(arg).map(str::parse::<f64>) {
         Ok(Ok(number)) if !number.is_nan() => Ok(number),
         _ => command_error("value is not a valid float"),
@@ -45,7 +45,7 @@ fn set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[OptionGroup<'w>; 3]> {
 
 impl Request<'_> {
     pub(super) fn get(&mut self, key: &[u8]) -> RedisResult {
-        self.keys.get(key).map(Reply::value)
+        self.keys.get(key).map(Reply::value_or_null)
     }
 
     /// Returns a key's value and expiry time. A missing key has an empty value.
@@ -67,19 +67,19 @@ impl Request<'_> {
 
     pub(super) fn set(
         &mut self,
-        name: &str,
+        command_name: &str,
         key: &[u8],
         value: &[u8],
         options: &[&[u8]],
     ) -> RedisResult {
-        let [(condition, expected), (ttl_option, time), (get, _)] = set_options(options)?;
+        let [(condition, expected), (ttl_option, time), (get_option, _)] = set_options(options)?;
         let expires_at = TimeUnit::from_option(&ttl_option)
-            .map(|unit| self.positive_expiry_time(name, unit, time))
+            .map(|unit| self.positive_expiry_time(command_name, unit, time))
             .transpose()?;
         let (is_expired, keeps_ttl) =
             (expires_at == Some(self.keys.now()), ttl_option == "keepttl");
         // An unconditional SET does not need the old value.
-        let skips_read = condition.is_empty() && get.is_empty() && !keeps_ttl && !is_expired;
+        let skips_read = condition.is_empty() && get_option.is_empty() && !keeps_ttl && !is_expired;
         let old = if skips_read {
             None
         } else {
@@ -107,8 +107,8 @@ impl Request<'_> {
         } else if condition_holds && old.is_some() {
             self.keys.delete(key, Event::Plain)?;
         }
-        Ok(match (get.is_empty(), condition_holds) {
-            (false, _) => Reply::value(old),
+        Ok(match (get_option.is_empty(), condition_holds) {
+            (false, _) => Reply::value_or_null(old),
             (true, true) => Reply::ok(),
             (true, false) => Reply::Null,
         })
@@ -118,16 +118,18 @@ impl Request<'_> {
     /// keys were written.
     pub(super) fn set_many(
         &mut self,
-        name: &str,
+        command_name: &str,
         args: &[&[u8]],
-        only_new: bool,
+        only_if_none_exist: bool,
     ) -> RedisResult<bool> {
         let (pairs, []) = args.as_chunks() else {
-            return command_error(format!("wrong number of arguments for '{name}' command"));
+            return command_error(format!(
+                "wrong number of arguments for '{command_name}' command"
+            ));
         };
         for [key, value] in pairs {
             validate_entry(key, value.len())?;
-            if only_new && self.keys.get(key)?.is_some() {
+            if only_if_none_exist && self.keys.get(key)?.is_some() {
                 return Ok(false);
             }
         }
@@ -142,7 +144,7 @@ impl Request<'_> {
         if old.is_some() {
             self.keys.delete(key, Event::Plain)?;
         }
-        Ok(Reply::value(old))
+        Ok(Reply::value_or_null(old))
     }
 
     /// Implements DELEX with an IFEQ or IFNE condition.
@@ -194,7 +196,7 @@ impl Request<'_> {
         Ok(Reply::count(value.len()))
     }
 
-    pub(super) fn add(&mut self, key: &[u8], delta: i64) -> RedisResult {
+    pub(super) fn incr_by(&mut self, key: &[u8], delta: i64) -> RedisResult {
         let (old, expires) = self.value_or(key, b"0")?;
         let Some(sum) = integer(&old)?.checked_add(delta) else {
             return command_error("increment or decrement would overflow");
@@ -203,24 +205,24 @@ impl Request<'_> {
         Ok(Reply::Integer(sum))
     }
 
-    pub(super) fn subtract(&mut self, key: &[u8], delta: i64) -> RedisResult {
+    pub(super) fn decr_by(&mut self, key: &[u8], delta: i64) -> RedisResult {
         match delta.checked_neg() {
-            Some(delta) => self.add(key, delta),
+            Some(delta) => self.incr_by(key, delta),
             None => command_error("decrement would overflow"),
         }
     }
 
     /// Implements INCRBYFLOAT. The sum is rounded to the decimal places of its operands, so 0.1 +
     /// 0.2 gives 0.3, as it does with Redis's `long double`.
-    pub(super) fn add_float(&mut self, key: &[u8], delta: &[u8]) -> RedisResult {
+    pub(super) fn incr_by_float(&mut self, key: &[u8], delta: &[u8]) -> RedisResult {
         let (old, expires) = self.value_or(key, b"0")?;
-        let (old, delta) = (float(&old)?, float(delta)?);
+        let (old, delta) = (to_float(&old)?, to_float(delta)?);
         if !(old + delta).is_finite() {
             return command_error("increment would produce NaN or Infinity");
         }
         let decimals = |number: f64| number.to_string().split('.').nth(1).map_or(0, str::len);
         let decimals = decimals(old).max(decimals(delta)).min(DECIMALS_MAX);
-        let rounded = float(format!("{:.decimals$}", old + delta).as_bytes())?;
+        let rounded = to_float(format!("{:.decimals$}", old + delta).as_bytes())?;
         let sum = (rounded + 0.0).to_string(); // adding 0.0 turns -0 into 0
         self.put(key, sum.as_bytes(), expires, Event::IncrByFloat)?;
         Ok(Reply::Bulk(sum.into()))

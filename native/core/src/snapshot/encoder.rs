@@ -4,7 +4,7 @@
 use super::SnapshotError;
 use super::compress::compress;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, CHUNK_TARGET_BYTES, ChunkHead, Trailer, get_u32,
+    CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Trailer, get_u32,
 };
 use super::header::{CONF_BYTES_MAX, Header};
 use super::rows::{push_row, row_bytes};
@@ -63,22 +63,22 @@ impl Encoder {
             return;
         }
         let start = out.len();
-        out.resize(start + CHUNK_HEAD_BYTES, 0);
+        out.resize(start + CHUNK_HEADER_BYTES, 0);
         let compression = compress(&self.raw, out);
-        let head = ChunkHead {
+        let chunk_header = ChunkHeader {
             sequence: self.summary.chunks,
             compression,
             rows: self.chunk_rows,
             raw_length: self.raw.len() as u32,
-            stored_length: (out.len() - start - CHUNK_HEAD_BYTES) as u32,
+            stored_length: (out.len() - start - CHUNK_HEADER_BYTES) as u32,
         };
-        out.resize(start + head.part_bytes(), 0);
-        let checksum = head.write_into(&mut out[start..]);
+        out.resize(start + chunk_header.part_bytes(), 0);
+        let checksum = chunk_header.write_into(&mut out[start..]);
         self.combined_checksum =
             crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
         self.summary.chunks += 1;
         self.summary.rows += u64::from(self.chunk_rows);
-        self.summary.raw_bytes += u64::from(head.raw_length);
+        self.summary.raw_bytes += u64::from(chunk_header.raw_length);
         self.raw.clear();
         self.chunk_rows = 0;
     }

@@ -23,9 +23,9 @@ pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
 /// The largest *part* that is accepted. A part is the unit of transfer: the snapshot header, one
 /// chunk, or the trailer.
-pub const PART_BYTES_MAX: usize = CHUNK_HEAD_BYTES + CHUNK_BYTES_READ_MAX;
+pub const PART_BYTES_MAX: usize = CHUNK_HEADER_BYTES + CHUNK_BYTES_READ_MAX;
 
-pub(super) const CHUNK_HEAD_BYTES: usize = 32;
+pub(super) const CHUNK_HEADER_BYTES: usize = 32;
 pub(super) const TRAILER_BYTES: usize = 40;
 
 const CHUNK_MAGIC: [u8; 4] = *b"eCHK";
@@ -41,7 +41,7 @@ pub(super) type FormatError = (usize, &'static str);
 /// The header of a chunk. `raw_length` is the uncompressed size of its rows, and `stored_length`
 /// their size in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ChunkHead {
+pub(super) struct ChunkHeader {
     pub sequence: u32,
     pub compression: u32,
     pub rows: u32,
@@ -52,10 +52,10 @@ pub(super) struct ChunkHead {
 pub(super) const COMPRESSION_NONE: u32 = 0;
 pub(super) const COMPRESSION_LZ4: u32 = 1;
 
-impl ChunkHead {
+impl ChunkHeader {
     /// Returns the size of the whole chunk: header, stored bytes and padding.
     pub fn part_bytes(&self) -> usize {
-        CHUNK_HEAD_BYTES + (self.stored_length as usize).next_multiple_of(8)
+        CHUNK_HEADER_BYTES + (self.stored_length as usize).next_multiple_of(8)
     }
 
     /// Writes this header into `part`, which must already contain the stored bytes and the padding.
@@ -85,49 +85,49 @@ impl ChunkHead {
 
     /// Decodes the chunk header at the start of `bytes`. Checks its length against `raw_bytes_max`,
     /// but not its checksum.
-    pub fn decode(bytes: &[u8], raw_bytes_max: usize) -> Result<ChunkHead, FormatError> {
-        if bytes.len() < CHUNK_HEAD_BYTES {
+    pub fn decode(bytes: &[u8], raw_bytes_max: usize) -> Result<ChunkHeader, FormatError> {
+        if bytes.len() < CHUNK_HEADER_BYTES {
             return Err((bytes.len(), "a chunk is truncated"));
         }
         if bytes[0..4] != CHUNK_MAGIC {
             return Err((0, "wrong chunk magic number"));
         }
-        let head = ChunkHead {
+        let header = ChunkHeader {
             sequence: get_u32(bytes, 4),
             compression: get_u32(bytes, 8),
             rows: get_u32(bytes, 12),
             raw_length: get_u32(bytes, 16),
             stored_length: get_u32(bytes, 20),
         };
-        if head.raw_length as usize > raw_bytes_max || head.stored_length > head.raw_length {
+        if header.raw_length as usize > raw_bytes_max || header.stored_length > header.raw_length {
             return Err((16, "a chunk exceeds the size limit in the snapshot header"));
         }
-        Ok(head)
+        Ok(header)
     }
 
     /// Verifies the whole chunk `part`, and returns its header and checksum.
     pub fn decode_verified(
         part: &[u8],
         raw_bytes_max: usize,
-    ) -> Result<(ChunkHead, u32), FormatError> {
-        let head = ChunkHead::decode(part, raw_bytes_max)?;
-        if part.len() != head.part_bytes() {
+    ) -> Result<(ChunkHeader, u32), FormatError> {
+        let header = ChunkHeader::decode(part, raw_bytes_max)?;
+        if part.len() != header.part_bytes() {
             return Err((20, "a chunk's length does not match its header"));
         }
         let checksum = get_u32(part, 28);
         if chunk_checksum(part) != checksum {
             return Err((0, "chunk checksum mismatch"));
         }
-        let padding = &part[CHUNK_HEAD_BYTES + head.stored_length as usize..];
+        let padding = &part[CHUNK_HEADER_BYTES + header.stored_length as usize..];
         if get_u32(part, 24) != 0 || !is_zero(padding) {
             return Err((24, "a chunk is malformed"));
         }
-        Ok((head, checksum))
+        Ok((header, checksum))
     }
 }
 
 pub(super) fn chunk_checksum(part: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEAD_BYTES..])
+    crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEADER_BYTES..])
 }
 
 /// The last part of a snapshot. Its totals prove that no chunk is missing.
@@ -184,8 +184,8 @@ pub(super) fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
     if is_trailer(prefix) {
         return Some(TRAILER_BYTES);
     }
-    let head = ChunkHead::decode(prefix, CHUNK_BYTES_READ_MAX).ok()?;
-    Some(head.part_bytes())
+    let header = ChunkHeader::decode(prefix, CHUNK_BYTES_READ_MAX).ok()?;
+    Some(header.part_bytes())
 }
 
 /// Returns true if `bytes` starts with the trailer's magic number.

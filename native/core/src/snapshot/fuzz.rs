@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use super::format::{CHUNK_HEAD_BYTES, chunk_checksum, is_trailer, part_bytes};
+use super::format::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer, part_bytes};
 use super::verify::Verifier;
 use super::{Encoder, Header, Reader, SnapshotError};
 use crate::fuzz::{Decoder, Samples, fix_checksum, fix_trailing_checksum};
@@ -17,7 +17,7 @@ pub(crate) const PARTS: Decoder = Decoder::new("snapshot-parts", samples, |bytes
     is_complete_snapshot(bytes)
 });
 pub(crate) const FILE: Decoder =
-    Decoder::new("snapshot-file", samples, fuzz_file).with_memory(1 << 20);
+    Decoder::new("snapshot-file", samples, fuzz_file).with_base_allowance(1 << 20);
 
 fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
     let mut verifier = Verifier::new(Path::new(""), 0);
@@ -25,7 +25,7 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
         let length = part_bytes(bytes, verifier.header().is_none()).unwrap_or(usize::MAX);
         let (part, remaining) = bytes.split_at(length.min(bytes.len()));
         let offset = verifier.offset();
-        if let Err(error) = verifier.part(part, &mut |_| true) {
+        if let Err(error) = verifier.verify_part(part, &mut |_| true) {
             assert!(is_format_error(&error) && verifier.offset() == offset);
             return false;
         }
@@ -72,7 +72,7 @@ fn fix_checksums(mut bytes: &mut [u8]) -> Option<u32> {
             fix_checksum(part, length - 8, combined);
             return fix_trailing_checksum(part);
         }
-        checksum = fix_checksum(part, CHUNK_HEAD_BYTES - 4, chunk_checksum(part));
+        checksum = fix_checksum(part, CHUNK_HEADER_BYTES - 4, chunk_checksum(part));
     }
 }
 

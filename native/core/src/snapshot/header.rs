@@ -22,8 +22,8 @@ pub const VERSION: u32 = 4;
 
 pub(super) const HEADER_FIXED_BYTES: usize = 128;
 /// The checksum and four zero bytes that end the header.
-const HEADER_END_BYTES: usize = 8;
-pub(super) const HEADER_BYTES_MIN: usize = HEADER_FIXED_BYTES + HEADER_END_BYTES;
+const HEADER_SUFFIX_BYTES: usize = 8;
+pub(super) const HEADER_BYTES_MIN: usize = HEADER_FIXED_BYTES + HEADER_SUFFIX_BYTES;
 pub(super) const HEADER_BYTES_MAX: usize = HEADER_BYTES_MIN + CONF_BYTES_MAX + 2 * KEY_BYTES_MAX;
 const HEADER_MAGIC: [u8; 8] = *b"ERAFTSNP";
 
@@ -37,7 +37,7 @@ pub struct Header {
     /// the snapshot.
     pub bootstrap_id: [u8; 16],
     /// The cluster's random id. All zeros if it has none yet.
-    pub cluster: [u8; 16],
+    pub cluster_id: [u8; 16],
     /// The group that the snapshot was taken from. Its rows do not contain the group id.
     pub group: u32,
     pub id: SnapshotId,
@@ -84,7 +84,7 @@ impl Header {
         put_u32(&mut out, 16, CHUNK_BYTES_MAX as u32);
         put_u32(&mut out, 20, self.group);
         out[24..40].copy_from_slice(&self.bootstrap_id);
-        out[40..56].copy_from_slice(&self.cluster);
+        out[40..56].copy_from_slice(&self.cluster_id);
         out[56..72].copy_from_slice(&self.id);
         let numbers = [
             self.index,
@@ -101,12 +101,12 @@ impl Header {
         let bounds = self.start.len() | self.end.len() << 15 | usize::from(self.system) << 31;
         put_u32(&mut out, 124, bounds as u32);
         let mut at = HEADER_FIXED_BYTES;
-        for part in [&self.conf, &self.start, &self.end] {
-            out[at..at + part.len()].copy_from_slice(part);
-            at += part.len();
+        for field in [&self.conf, &self.start, &self.end] {
+            out[at..at + field.len()].copy_from_slice(field);
+            at += field.len();
         }
-        let checksum = crc32c::crc32c(&out[..bytes - HEADER_END_BYTES]);
-        put_u32(&mut out, bytes - HEADER_END_BYTES, checksum);
+        let checksum = crc32c::crc32c(&out[..bytes - HEADER_SUFFIX_BYTES]);
+        put_u32(&mut out, bytes - HEADER_SUFFIX_BYTES, checksum);
         out
     }
 
@@ -122,7 +122,7 @@ impl Header {
         if length != bytes.len() {
             return Err(damaged((12, "the header length does not match")));
         }
-        let end = length - HEADER_END_BYTES;
+        let end = length - HEADER_SUFFIX_BYTES;
         let checksum = get_u32(bytes, end);
         if crc32c::crc32c(&bytes[..end]) != checksum {
             return Err(damaged((0, "header checksum mismatch")));
@@ -139,11 +139,11 @@ impl Header {
         let bounds = get_u32(bytes, 124);
         let lengths = [get_u32(bytes, 120), bounds & 0x7fff, bounds >> 15 & 0x7fff];
         let mut remaining = &bytes[HEADER_FIXED_BYTES..end];
-        let mut parts = lengths.map(|length| {
-            let part = remaining.split_off(..length as usize);
-            part.map(<[u8]>::to_vec)
+        let mut fields = lengths.map(|length| {
+            let field = remaining.split_off(..length as usize);
+            field.map(<[u8]>::to_vec)
         });
-        let [Some(conf), Some(start), Some(end_key)] = parts.each_mut().map(Option::take) else {
+        let [Some(conf), Some(start), Some(end_key)] = fields.each_mut().map(Option::take) else {
             return Err(damaged((0, "the header is malformed")));
         };
         let zeros = [remaining, &bytes[end + 4..]];
@@ -151,13 +151,13 @@ impl Header {
             || chunk_bytes_max > CHUNK_BYTES_READ_MAX
             || bounds >> 30 & 1 != 0
             || start.len().max(end_key.len()) > KEY_BYTES_MAX
-            || !zeros.iter().all(|part| is_zero(part))
+            || !zeros.iter().all(|field| is_zero(field))
         {
             return Err(damaged((0, "the header is malformed")));
         }
         let header = Header {
             bootstrap_id: bytes[24..40].try_into().expect("16 bytes"),
-            cluster: bytes[40..56].try_into().expect("16 bytes"),
+            cluster_id: bytes[40..56].try_into().expect("16 bytes"),
             group: get_u32(bytes, 20),
             id: bytes[56..72].try_into().expect("16 bytes"),
             index: get_u64(bytes, 72),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotError;
-use super::format::{CHUNK_HEAD_BYTES, ChunkHead, TRAILER_BYTES, Trailer, is_trailer};
+use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, TRAILER_BYTES, Trailer, is_trailer};
 use super::header::{HEADER_BYTES_MIN, Header, header_length};
 use super::rows::{Row, Rows};
 use super::verify::{Summary, Verifier};
@@ -23,7 +23,7 @@ pub struct Reader {
     offsets: Vec<u64>,
     verifier: Verifier,
     verified_parts: usize,
-    part: Vec<u8>,
+    part_buffer: Vec<u8>,
 }
 
 impl Reader {
@@ -65,9 +65,9 @@ impl Reader {
         let scanner = PartScanner {
             file: &**file,
             path,
-            length,
+            file_length: length,
         };
-        let header = scanner.header(from)?;
+        let header = scanner.read_header(from)?;
         let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
         let (header, raw_bytes_max, _) = decoded?;
         let mut offsets = vec![from];
@@ -94,7 +94,7 @@ impl Reader {
             offsets,
             verifier: Verifier::new(path, from),
             verified_parts: 0,
-            part: Vec::new(),
+            part_buffer: Vec::new(),
         })
     }
 
@@ -112,7 +112,7 @@ impl Reader {
     }
 
     /// Returns the number of parts, including the header and the trailer.
-    pub fn parts(&self) -> u32 {
+    pub fn part_count(&self) -> u32 {
         self.offsets.len() as u32 - 1
     }
 
@@ -130,22 +130,22 @@ impl Reader {
     ///
     /// Errors: `Rejected` if there is no such part, `Damaged`, `Io`. On an error `out` is
     /// unchanged.
-    pub fn read_part(&self, number: u32, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
+    pub fn read_part(&self, part_number: u32, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let start = out.len();
-        let number = number as usize;
-        let read = self.read_raw(number, out).and_then(|()| {
+        let part_number = part_number as usize;
+        let read = self.read_raw(part_number, out).and_then(|()| {
             let part = &out[start..];
-            let verified = match number {
+            let verified = match part_number {
                 0 => {
                     let decoded = Header::decode(part, &self.path).map(drop);
                     return decoded.map_err(|error| error.offset_by(self.offsets[0]));
                 }
                 last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
-                _ => ChunkHead::decode_verified(part, self.raw_bytes_max).map(drop),
+                _ => ChunkHeader::decode_verified(part, self.raw_bytes_max).map(drop),
             };
             verified.map_err(|(at, reason)| SnapshotError::Damaged {
                 file: self.path.clone(),
-                offset: self.offsets[number] + at as u64,
+                offset: self.offsets[part_number] + at as u64,
                 reason,
             })
         });
@@ -155,11 +155,11 @@ impl Reader {
         read
     }
 
-    fn read_raw(&self, number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
-        let Some(&[from, to]) = self.offsets.get(number..number + 2) else {
+    fn read_raw(&self, part_number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
+        let Some(&[from, to]) = self.offsets.get(part_number..part_number + 2) else {
             return Err(SnapshotError::rejected(format!(
-                "part {number} does not exist: the snapshot has {} parts",
-                self.parts()
+                "part {part_number} does not exist: the snapshot has {} parts",
+                self.part_count()
             )));
         };
         let start = out.len();
@@ -172,7 +172,7 @@ impl Reader {
     pub fn rewind(&mut self) {
         self.verifier = Verifier::new(&self.path, self.offsets[0]);
         self.verified_parts = 0;
-        self.part = Vec::new();
+        self.part_buffer = Vec::new();
     }
 
     /// Reads and verifies the whole snapshot. A row for which `is_valid_row` returns false counts
@@ -197,12 +197,12 @@ impl Reader {
         &mut self,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<bool, SnapshotError> {
-        let mut part = std::mem::take(&mut self.part);
+        let mut part = std::mem::take(&mut self.part_buffer);
         part.clear();
         let result = self
             .read_raw(self.verified_parts, &mut part)
-            .and_then(|()| self.verifier.part(&part, is_valid_row));
-        self.part = part;
+            .and_then(|()| self.verifier.verify_part(&part, is_valid_row));
+        self.part_buffer = part;
         result?;
         self.verified_parts += 1;
         Ok(self.verifier.is_complete())
@@ -231,7 +231,7 @@ fn open(fs: &dyn FileSystem, path: &Path) -> Result<(Arc<dyn File>, u64), Snapsh
 struct PartScanner<'a> {
     file: &'a dyn File,
     path: &'a Path,
-    length: u64,
+    file_length: u64,
 }
 
 enum ScannedPart {
@@ -251,20 +251,20 @@ impl PartScanner<'_> {
 
     /// Reads up to `bytes` bytes at `offset`.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, SnapshotError> {
-        let remaining = self.length.saturating_sub(offset);
+        let remaining = self.file_length.saturating_sub(offset);
         let mut read = vec![0; remaining.min(bytes as u64) as usize];
         sys::read_exact_at(self.file, offset, &mut read)
             .map_err(SnapshotError::io("read", self.path))?;
         Ok(read)
     }
 
-    fn header(&self, from: u64) -> Result<Vec<u8>, SnapshotError> {
+    fn read_header(&self, from: u64) -> Result<Vec<u8>, SnapshotError> {
         let prefix = self.read(from, HEADER_BYTES_MIN)?;
         let length = header_length(&prefix)
             .map_err(|(at, reason)| self.damaged(from + at as u64, reason))?;
         let header = self.read(from, length)?;
         if header.len() < length {
-            return Err(self.damaged(self.length, "the header is truncated"));
+            return Err(self.damaged(self.file_length, "the header is truncated"));
         }
         Ok(header)
     }
@@ -278,9 +278,9 @@ impl PartScanner<'_> {
     ) -> Result<ScannedPart, SnapshotError> {
         let damaged =
             |(at, reason): (usize, &'static str)| self.damaged(offset + at as u64, reason);
-        let head = self.read(offset, TRAILER_BYTES)?;
-        if is_trailer(&head) {
-            let trailer = Trailer::decode(&head).map_err(damaged)?;
+        let prefix = self.read(offset, TRAILER_BYTES)?;
+        if is_trailer(&prefix) {
+            let trailer = Trailer::decode(&prefix).map_err(damaged)?;
             if trailer.chunks != sequence {
                 return Err(damaged((
                     8,
@@ -289,13 +289,13 @@ impl PartScanner<'_> {
             }
             return Ok(ScannedPart::Trailer(trailer));
         }
-        let chunk = ChunkHead::decode(&head, raw_bytes_max).map_err(damaged)?;
+        let chunk = ChunkHeader::decode(&prefix, raw_bytes_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
             return Err(damaged((4, "a chunk is out of sequence")));
         }
-        if offset + bytes > self.length {
-            return Err(damaged((CHUNK_HEAD_BYTES, "a chunk is truncated")));
+        if offset + bytes > self.file_length {
+            return Err(damaged((CHUNK_HEADER_BYTES, "a chunk is truncated")));
         }
         Ok(ScannedPart::Chunk(bytes))
     }

@@ -22,7 +22,7 @@ pub struct Announcement {
     pub term: u64,
     pub id: SnapshotId,
     /// The number of parts, including the header and the trailer.
-    pub parts: u32,
+    pub part_count: u32,
     /// The size of the whole file.
     pub bytes: u64,
 }
@@ -30,7 +30,7 @@ pub struct Announcement {
 /// An incoming snapshot. Its file has a temporary name until it is complete, and is kept when the
 /// receiver is dropped.
 pub struct Receiver {
-    announced: Announcement,
+    announcement: Announcement,
     file: Arc<dyn File>,
     partial_path: PathBuf,
     path: PathBuf,
@@ -49,23 +49,23 @@ impl Receiver {
         fs: &dyn FileSystem,
         path: &Path,
         partial_path: &Path,
-        announced: Announcement,
+        announcement: Announcement,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<Receiver, SnapshotError> {
-        if announced.parts < 2
-            || announced.bytes > u64::from(announced.parts) * PART_BYTES_MAX as u64
+        if announcement.part_count < 2
+            || announcement.bytes > u64::from(announcement.part_count) * PART_BYTES_MAX as u64
         {
             return Err(SnapshotError::rejected(
                 "the announced part count or size of the snapshot is invalid",
             ));
         }
         let mut receiver = match fs.open(partial_path, OpenMode::Write) {
-            Ok(file) => Receiver::at_start(file, path, partial_path, announced),
+            Ok(file) => Receiver::at_start(file, path, partial_path, announcement),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let file = fs
                     .open(partial_path, OpenMode::Create)
                     .map_err(SnapshotError::io("create", partial_path))?;
-                Receiver::at_start(file, path, partial_path, announced)
+                Receiver::at_start(file, path, partial_path, announcement)
             }
             Err(error) => return Err(SnapshotError::io("open", partial_path)(error)),
         };
@@ -80,10 +80,10 @@ impl Receiver {
         file: Arc<dyn File>,
         path: &Path,
         partial_path: &Path,
-        announced: Announcement,
+        announcement: Announcement,
     ) -> Receiver {
         Receiver {
-            announced,
+            announcement,
             file,
             partial_path: partial_path.to_path_buf(),
             path: path.to_path_buf(),
@@ -94,8 +94,8 @@ impl Receiver {
         }
     }
 
-    pub fn announced(&self) -> &Announcement {
-        &self.announced
+    pub fn announcement(&self) -> &Announcement {
+        &self.announcement
     }
 
     /// Returns the number of the next expected part. It equals the part count once the file is
@@ -118,16 +118,16 @@ impl Receiver {
     /// Errors: `Rejected` for a wrong part number or a different snapshot, and `Damaged` for
     /// corrupt bytes; both leave the receiver unchanged. After `DiskFull` or `Io` the receiver is
     /// unusable, but `begin` can resume from the parts on disk.
-    pub fn part(
+    pub fn receive_part(
         &mut self,
         fs: &dyn FileSystem,
-        number: u32,
+        part_number: u32,
         part: &[u8],
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        if number != self.next_part || self.done {
+        if part_number != self.next_part || self.done {
             return Err(SnapshotError::rejected(format!(
-                "received snapshot part {number}, expected part {}",
+                "received snapshot part {part_number}, expected part {}",
                 self.next_part
             )));
         }
@@ -147,14 +147,14 @@ impl Receiver {
         part: &[u8],
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let is_last = self.next_part + 1 == self.announced.parts;
+        let is_last = self.next_part + 1 == self.announcement.part_count;
         let end = self.verifier.offset() + part.len() as u64;
-        let remaining = u64::from(self.announced.parts - self.next_part - 1);
+        let remaining_parts = u64::from(self.announcement.part_count - self.next_part - 1);
         // Each remaining part needs at least as many bytes as the trailer.
         let fits = if is_last {
-            end == self.announced.bytes
+            end == self.announcement.bytes
         } else {
-            end + remaining * TRAILER_BYTES as u64 <= self.announced.bytes
+            end + remaining_parts * TRAILER_BYTES as u64 <= self.announcement.bytes
         };
         if !fits || part.len() > PART_BYTES_MAX {
             return Err(SnapshotError::rejected(
@@ -165,7 +165,7 @@ impl Receiver {
             let (header, ..) = Header::decode(part, &self.partial_path)?;
             let Announcement {
                 index, term, id, ..
-            } = self.announced;
+            } = self.announcement;
             if (header.index, header.term, header.id) != (index, term, id) {
                 return Err(SnapshotError::rejected(
                     "the snapshot header does not match the announcement",
@@ -178,7 +178,7 @@ impl Receiver {
                 "the snapshot's part count does not match the announcement",
             ));
         }
-        self.verifier.part(part, is_valid_row)?;
+        self.verifier.verify_part(part, is_valid_row)?;
         self.next_part += 1;
         Ok(())
     }
@@ -208,7 +208,7 @@ impl Receiver {
             self.set_len(bytes)?;
         }
         let mut part = Vec::new();
-        while self.next_part < self.announced.parts {
+        while self.next_part < self.announcement.part_count {
             let offset = self.verifier.offset();
             if !self.read_existing_part(offset, length, &mut part)?
                 || self.verify_part(&part, is_valid_row).is_err()

@@ -5,14 +5,14 @@
 
 use super::format::get_u32;
 
-const ROW_HEAD_BYTES: usize = 8;
+const ROW_HEADER_BYTES: usize = 8;
 
 /// A key and its value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Returns the encoded size of a row.
 pub(super) fn row_bytes(key: &[u8], value: &[u8]) -> usize {
-    ROW_HEAD_BYTES + key.len() + value.len()
+    ROW_HEADER_BYTES + key.len() + value.len()
 }
 
 pub(super) fn push_row(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
@@ -48,8 +48,8 @@ impl<'a> Iterator for Rows<'a> {
 }
 
 fn split_first_row(bytes: &[u8]) -> Option<(Row<'_>, &[u8])> {
-    let (head, remaining) = bytes.split_at_checked(ROW_HEAD_BYTES)?;
-    let (key, remaining) = remaining.split_at_checked(get_u32(head, 0) as usize)?;
-    let (value, remaining) = remaining.split_at_checked(get_u32(head, 4) as usize)?;
+    let (header, remaining) = bytes.split_at_checked(ROW_HEADER_BYTES)?;
+    let (key, remaining) = remaining.split_at_checked(get_u32(header, 0) as usize)?;
+    let (value, remaining) = remaining.split_at_checked(get_u32(header, 4) as usize)?;
     Some(((key, value), remaining))
 }

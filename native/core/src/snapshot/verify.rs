@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::SnapshotError;
 use super::compress::decompress;
-use super::format::{CHUNK_HEAD_BYTES, ChunkHead, FormatError, Trailer, is_trailer};
+use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, FormatError, Trailer, is_trailer};
 use super::header::Header;
 use super::rows::{Row, Rows};
 
@@ -74,7 +74,7 @@ impl Verifier {
 
     /// Verifies the next part. On an error the state is unchanged, so the correct part can still
     /// follow.
-    pub fn part(
+    pub fn verify_part(
         &mut self,
         part: &[u8],
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
@@ -91,11 +91,11 @@ impl Verifier {
         let result = if self.complete {
             Err((0, "extra data after the trailer"))
         } else if is_trailer(part) {
-            self.trailer(part)
+            self.verify_trailer(part)
         } else {
             self.verify_chunk(part, raw_bytes_max, is_valid_row)
         };
-        result.map_err(|fault| self.damaged(fault))?;
+        result.map_err(|error| self.damaged(error))?;
         self.offset += part.len() as u64;
         Ok(())
     }
@@ -106,27 +106,29 @@ impl Verifier {
         raw_bytes_max: usize,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), FormatError> {
-        let (head, checksum) = ChunkHead::decode_verified(part, raw_bytes_max)?;
-        if head.sequence != self.summary.chunks {
+        let (chunk_header, checksum) = ChunkHeader::decode_verified(part, raw_bytes_max)?;
+        if chunk_header.sequence != self.summary.chunks {
             return Err((4, "a chunk is out of sequence"));
         }
-        let stored = &part[CHUNK_HEAD_BYTES..][..head.stored_length as usize];
-        let raw_length = head.raw_length as usize;
-        if head.rows == 0 || !decompress(head.compression, stored, raw_length, &mut self.raw) {
+        let stored = &part[CHUNK_HEADER_BYTES..][..chunk_header.stored_length as usize];
+        let raw_length = chunk_header.raw_length as usize;
+        if chunk_header.rows == 0
+            || !decompress(chunk_header.compression, stored, raw_length, &mut self.raw)
+        {
             return Err((8, "a chunk cannot be decompressed"));
         }
-        let last_key = check_rows(&self.raw, head.rows, &self.last_key, is_valid_row)?;
+        let last_key = check_rows(&self.raw, chunk_header.rows, &self.last_key, is_valid_row)?;
         self.last_key.clear();
         self.last_key.extend_from_slice(last_key);
         self.combined_checksum =
             crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
         self.summary.chunks += 1;
-        self.summary.rows += u64::from(head.rows);
-        self.summary.raw_bytes += u64::from(head.raw_length);
+        self.summary.rows += u64::from(chunk_header.rows);
+        self.summary.raw_bytes += u64::from(chunk_header.raw_length);
         Ok(())
     }
 
-    fn trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
+    fn verify_trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
         let trailer = Trailer::decode(part)?;
         let expected = Trailer {
             chunks: self.summary.chunks,
@@ -163,16 +165,16 @@ fn check_rows<'a>(
     previous_key: &[u8],
     is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
 ) -> Result<&'a [u8], FormatError> {
-    let malformed = (CHUNK_HEAD_BYTES, "the rows of a chunk are malformed");
+    let malformed = (CHUNK_HEADER_BYTES, "the rows of a chunk are malformed");
     let mut row_count = 0u32;
     let mut last: Option<&[u8]> = None;
     for row in Rows::of(raw) {
         let (key, value) = row.ok_or(malformed)?;
         if key <= last.unwrap_or(previous_key) {
-            return Err((CHUNK_HEAD_BYTES, "the rows of a chunk are not in order"));
+            return Err((CHUNK_HEADER_BYTES, "the rows of a chunk are not in order"));
         }
         if !is_valid_row((key, value)) {
-            return Err((CHUNK_HEAD_BYTES, "a chunk contains an invalid row"));
+            return Err((CHUNK_HEADER_BYTES, "a chunk contains an invalid row"));
         }
         last = Some(key);
         row_count += 1;

@@ -18,10 +18,10 @@ pub struct Writer {
     file: Arc<dyn File>,
     temp_path: PathBuf,
     path: PathBuf,
-    written: u64,
+    written_bytes: u64,
     synced_bytes: u64,
     encoder: Encoder,
-    part: Vec<u8>,
+    chunk_buffer: Vec<u8>,
 }
 
 impl Writer {
@@ -43,10 +43,10 @@ impl Writer {
             file,
             temp_path: temp_path.to_path_buf(),
             path: path.to_path_buf(),
-            written: 0,
+            written_bytes: 0,
             synced_bytes: 0,
             encoder,
-            part: Vec::new(),
+            chunk_buffer: Vec::new(),
         };
         match writer.write(&encoded) {
             Ok(()) => Ok(writer),
@@ -68,17 +68,17 @@ impl Writer {
 
     /// Writes the buffered rows as a chunk.
     pub fn end_chunk(&mut self) -> Result<(), SnapshotError> {
-        let mut part = std::mem::take(&mut self.part);
-        part.clear();
-        self.encoder.end_chunk(&mut part);
-        let written = self.write(&part);
-        self.part = part;
+        let mut chunk = std::mem::take(&mut self.chunk_buffer);
+        chunk.clear();
+        self.encoder.end_chunk(&mut chunk);
+        let written = self.write(&chunk);
+        self.chunk_buffer = chunk;
         written
     }
 
     /// Returns the bytes written so far.
     pub fn bytes(&self) -> u64 {
-        self.written
+        self.written_bytes
     }
 
     /// Completes the file and makes it durable under its final name, replacing any existing file.
@@ -95,7 +95,7 @@ impl Writer {
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
         let mut tail = Vec::new();
         let summary = self.encoder.finish(&mut tail);
-        append(&*self.file, &self.temp_path, self.written, &tail)?;
+        append(&*self.file, &self.temp_path, self.written_bytes, &tail)?;
         sync_and_rename(fs, &*self.file, &self.temp_path, &self.path)?;
         Ok(summary)
     }
@@ -106,13 +106,13 @@ impl Writer {
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        append(&*self.file, &self.temp_path, self.written, bytes)?;
-        self.written += bytes.len() as u64;
-        if self.written - self.synced_bytes >= SYNC_BYTES {
+        append(&*self.file, &self.temp_path, self.written_bytes, bytes)?;
+        self.written_bytes += bytes.len() as u64;
+        if self.written_bytes - self.synced_bytes >= SYNC_BYTES {
             self.file
                 .sync()
                 .map_err(SnapshotError::io("sync", &self.temp_path))?;
-            self.synced_bytes = self.written;
+            self.synced_bytes = self.written_bytes;
         }
         Ok(())
     }

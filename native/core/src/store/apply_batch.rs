@@ -45,7 +45,7 @@ pub(super) struct ApplyBatch {
 
 /// The state at the start of a `Store::execute` call.
 pub(super) struct Savepoint {
-    keys: [overlay::Savepoint; 2],
+    data_and_timers: [overlay::Savepoint; 2],
     users: overlay::Savepoint,
     txn_locks: Arc<TxnLocks>,
     change_log: ChangeLogHead,
@@ -58,7 +58,7 @@ impl ApplyBatch {
     /// reused.
     pub(super) fn new(
         applied: AppliedPosition,
-        table: &SessionTable,
+        session_table: &SessionTable,
         overlay: Overlay,
         empty_ranges: EmptyRanges,
         change_log: ChangeLog,
@@ -70,7 +70,7 @@ impl ApplyBatch {
             users: Overlay::default(),
             txn_locks,
             change_log,
-            staged_sessions: StagedSessions::new(table),
+            staged_sessions: StagedSessions::new(session_table),
             empty_ranges,
             applied,
             split: None,
@@ -84,24 +84,24 @@ impl ApplyBatch {
     }
 
     /// Returns the approximate memory use.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         self.overlay.memory_bytes()
             + self.timers.memory_bytes()
             + self.users.memory_bytes()
-            + self.change_log.new_bytes()
+            + self.change_log.pending_bytes()
             + self.session_result_bytes
     }
 
     /// Records the results of a client batch that `StagedSessions::admit` accepted.
     pub(super) fn record_session_results(
         &mut self,
-        batch: &BatchView<'_>,
+        client_batch: &BatchView<'_>,
         first_revision: u64,
         result_builder: &ResultBuilder,
     ) {
         self.staged_sessions
-            .record_applied(batch, first_revision, result_builder);
-        if !batch.is_plain {
+            .record_applied(client_batch, first_revision, result_builder);
+        if !client_batch.has_implied_results {
             self.session_result_bytes +=
                 result_builder.results().len() + result_builder.data().len();
         }
@@ -122,7 +122,7 @@ impl ApplyBatch {
         self.staged_sessions.begin();
         self.empty_ranges.begin();
         Savepoint {
-            keys: self.key_savepoint(),
+            data_and_timers: self.key_savepoint(),
             users: self.users.savepoint(),
             txn_locks: self.txn_locks.clone(),
             change_log: self.change_log.head(),
@@ -135,7 +135,7 @@ impl ApplyBatch {
     pub(super) fn undo(&mut self, savepoint: Savepoint) {
         self.staged_sessions.undo();
         self.empty_ranges.undo();
-        self.rollback_keys(savepoint.keys);
+        self.rollback_keys(savepoint.data_and_timers);
         self.users.undo(savepoint.users);
         self.txn_locks = savepoint.txn_locks;
         self.change_log.undo(savepoint.change_log);
@@ -151,18 +151,19 @@ impl ApplyBatch {
     /// this one.
     pub(super) fn close(
         mut self,
-        table: &mut SessionTable,
+        session_table: &mut SessionTable,
         session_keyspace: u32,
-        batch: &mut WriteBatchBuilder,
+        write_batch: &mut WriteBatchBuilder,
         spare_overlay: Overlay,
     ) -> (ApplyBatch, Overlay) {
-        self.staged_sessions.close(table, session_keyspace, batch);
+        self.staged_sessions
+            .close(session_table, session_keyspace, write_batch);
         self.empty_ranges.close(&mut self.overlay);
-        batch.add_overlay(&session_prefix(session_keyspace), &self.users);
-        self.change_log.close(session_keyspace, batch);
+        write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
+        self.change_log.close(session_keyspace, write_batch);
         let next = ApplyBatch::new(
             self.applied,
-            table,
+            session_table,
             spare_overlay,
             self.empty_ranges,
             self.change_log,

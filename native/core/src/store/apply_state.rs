@@ -169,7 +169,7 @@ impl ApplyStates {
     }
 
     /// Returns the number of sessions in all groups, or `None` if a group's lock is held.
-    pub(super) fn sessions(&self) -> Option<usize> {
+    pub(super) fn session_count(&self) -> Option<usize> {
         let slots: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = slots.iter().map(|slot| slot.state.try_lock());
         counts

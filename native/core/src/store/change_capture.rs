@@ -22,7 +22,7 @@ impl Executor<'_> {
         }
         let (overlay, change_log) = (&self.open_batch.overlay, &mut self.open_batch.change_log);
         for write in &overlay.writes()[first_write..] {
-            let (kind, value) = match overlay.resolve(write.value) {
+            let (kind, value) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..]),
                 Some(_) if write.is_touch => (change::TOUCH, &[][..]),
                 Some(value) => (change::PUT, value),
@@ -34,7 +34,7 @@ impl Executor<'_> {
                 key: overlay.key(write),
                 value,
             };
-            self.change_log_bytes += change.bytes();
+            self.change_log_bytes += change.encoded_len();
             if self.context.mode.no_slowdown && self.change_log_bytes > INLINE_BYTES_MAX {
                 return Err(StoreError::Busy);
             }

@@ -18,7 +18,7 @@
 use super::StoreError;
 use super::database::Database;
 use super::keys::{
-    CHANGE_LOG_HEAD, CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
+    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
     session_prefix,
 };
 use super::write_batch::WriteBatchBuilder;
@@ -54,7 +54,7 @@ pub(super) struct Change<'c> {
 }
 
 impl Change<'_> {
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn encoded_len(&self) -> usize {
         CHANGE_HEADER_BYTES + self.key.len() + self.value.len()
     }
 
@@ -163,7 +163,7 @@ impl ChangeLog {
                 &database.disk_options,
             )
         };
-        let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD])?.as_deref())?;
+        let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         let page_number = head.end / PAGE_BYTES;
         let row = get(&change_log_page_key(page_number))?;
         let (start, tail) = match head.end % PAGE_BYTES {
@@ -191,7 +191,7 @@ impl ChangeLog {
     }
 
     /// Returns the size of the changes in the open apply batch.
-    pub(super) fn new_bytes(&self) -> usize {
+    pub(super) fn pending_bytes(&self) -> usize {
         (self.head.end - self.closed_head.end) as usize
     }
 
@@ -232,7 +232,7 @@ impl ChangeLog {
             self.first_change_positions.push(head.end);
         }
         change.encode(head.end, &mut self.tail);
-        head.end += change.bytes() as u64;
+        head.end += change.encoded_len() as u64;
         head.floor = head
             .floor
             .max(head.end.saturating_sub(CHANGE_LOG_BYTES_MAX as u64));
@@ -260,22 +260,22 @@ impl ChangeLog {
 
     /// Adds the changed head and pages to `batch`, and deletes obsolete pages. Afterwards exactly
     /// the pages from `floor` to `end` are stored, regardless of apply batch boundaries.
-    pub(super) fn close(&mut self, session_keyspace: u32, batch: &mut WriteBatchBuilder) {
+    pub(super) fn close(&mut self, session_keyspace: u32, write_batch: &mut WriteBatchBuilder) {
         let (head, old_head) = (self.head, self.closed_head);
         if head == old_head {
             return;
         }
         let (prefix, first_page) = (session_prefix(session_keyspace), head.floor / PAGE_BYTES);
-        batch.put(
+        write_batch.put(
             &prefix,
-            &[CHANGE_LOG_HEAD],
+            &[CHANGE_LOG_HEAD_TAG],
             head.encode().as_flattened(),
             &[],
         );
         for page_number in
             old_head.floor / PAGE_BYTES..first_page.min(old_head.end.div_ceil(PAGE_BYTES))
         {
-            batch.delete(&prefix, &change_log_page_key(page_number));
+            write_batch.delete(&prefix, &change_log_page_key(page_number));
         }
         let pages = (old_head.end / PAGE_BYTES..).zip(self.tail.chunks(CHANGE_LOG_PAGE_BYTES));
         for (page_number, page) in pages.filter(|(page_number, _)| *page_number >= first_page) {
@@ -285,7 +285,7 @@ impl ChangeLog {
             let start = start.map_or(u16::MAX, |index| {
                 (self.first_change_positions[index] % PAGE_BYTES) as u16
             });
-            batch.put(
+            write_batch.put(
                 &prefix,
                 &change_log_page_key(page_number),
                 &start.to_le_bytes(),

@@ -21,9 +21,9 @@ impl Executor<'_> {
         wants_results: bool,
     ) -> Result<(), StoreError> {
         self.result_builder.begin_batch(
-            wants_results && !batch.is_plain,
+            wants_results && !batch.has_implied_results,
             batch.session != 0,
-            batch.headers(),
+            batch.header_count(),
         );
         let mut commands = batch.commands();
         let mut revision = first_revision;
@@ -46,15 +46,15 @@ impl Executor<'_> {
     pub(super) fn execute_command(
         &mut self,
         command: &Command<'_>,
-        parts: &mut Commands<'_>,
+        sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
         match command.kind {
             kind::RETAIN_CHANGES => self.return_change_log_position(),
-            kind::LOCK..=kind::UNLOCK => self.lock(command, revision)?,
+            kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
-            kind::TRANSACT => self.transact(command, parts, revision)?,
-            kind::REDIS => self.execute_redis(command, parts, revision)?,
+            kind::TRANSACT => self.transact(command, sub_commands, revision)?,
+            kind::REDIS => self.execute_redis(command, sub_commands, revision)?,
             kind::DELETE_RANGE => self.delete_range(command, revision)?,
             _ if command.flags & flag::PREVIOUS != 0 => {
                 self.write_returning_previous(command, revision)?

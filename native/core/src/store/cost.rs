@@ -26,7 +26,7 @@ const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
 const RANGE_KEY_COST: usize = 256;
 /// The limit on range scans per record. A scan may have to skip many RocksDB tombstones, which
 /// cannot be charged because they differ between replicas.
-const RANGES_MAX: usize = 64;
+const RANGE_SCANS_MAX: usize = 64;
 /// The budget of an *inline* call: a `Store::execute` call on a thread that must not block
 /// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the apply
 /// thread.
@@ -43,13 +43,13 @@ pub(super) struct CostBudget {
     call_cost: usize,
     record_cost: usize,
     command_cost: usize,
-    range_count: usize,
+    range_scan_count: usize,
     is_record_exhausted: bool,
 }
 
 impl CostBudget {
     pub(super) fn begin_record(&mut self) {
-        (self.record_cost, self.range_count) = (0, 0);
+        (self.record_cost, self.range_scan_count) = (0, 0);
     }
 
     #[inline]
@@ -69,9 +69,9 @@ impl CostBudget {
     }
 
     /// Counts one range scan, and returns a rejection if the scan must not run.
-    pub(super) fn begin_range(&mut self) -> Option<Outcome> {
-        self.range_count += 1;
-        let too_many = self.range_count > RANGES_MAX;
+    pub(super) fn begin_range_scan(&mut self) -> Option<Outcome> {
+        self.range_scan_count += 1;
+        let too_many = self.range_scan_count > RANGE_SCANS_MAX;
         self.rejection()
             .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
     }

@@ -13,7 +13,7 @@ use rocksdb::{
 use super::compaction_throttle::CompactionUrgency;
 use super::group_state::GroupState;
 use super::keys::{
-    IDENTITY, METADATA, PREFIX_BYTES, keyspace_begin, keyspace_end, session_prefix,
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, keyspace_begin, keyspace_end, session_prefix,
     session_result_key, state_key,
 };
 use super::options::DELETIONS_WINDOW;
@@ -22,7 +22,7 @@ use super::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/log-format.md.
-const FORMAT: u32 = 4;
+const FORMAT_VERSION: u32 = 4;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -93,7 +93,7 @@ impl Database {
     ///
     /// The write needs no flush: the first flush that persists any data also persists the identity.
     fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
-        let key = [&METADATA[..], IDENTITY].concat();
+        let key = [&METADATA_PREFIX[..], IDENTITY_KEY].concat();
         match self.db.get_pinned_opt(&key, &self.disk_options)? {
             None => {
                 let mut rows = self.db.raw_iterator();
@@ -105,14 +105,14 @@ impl Database {
                     ));
                 }
                 let mut batch = WriteBatch::default();
-                batch.put(&key, [&FORMAT.to_le_bytes(), identity].concat());
+                batch.put(&key, [&FORMAT_VERSION.to_le_bytes(), identity].concat());
                 self.write(batch, false)
             }
             Some(stored) => match stored.split_first_chunk::<4>() {
-                Some((&format, _)) if u32::from_le_bytes(format) != FORMAT => {
+                Some((&format, _)) if u32::from_le_bytes(format) != FORMAT_VERSION => {
                     Err(StoreError::UnsupportedFormat {
                         found: u32::from_le_bytes(format),
-                        known: FORMAT,
+                        known: FORMAT_VERSION,
                     })
                 }
                 Some((_, stored_identity)) if stored_identity == identity => Ok(()),
@@ -254,7 +254,7 @@ impl Database {
 
     /// Returns the applied index that the group would have after a crash.
     pub(super) fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
-        let key = [&METADATA[..], &state_key(group)].concat();
+        let key = [&METADATA_PREFIX[..], &state_key(group)].concat();
         match self.db.get_pinned_opt(key, &self.flushed_only_options)? {
             None => Ok(0),
             Some(value) => Ok(GroupState::decode(&value)?.applied.index),
@@ -306,7 +306,7 @@ type StoredRow = (Vec<u8>, Vec<u8>);
 /// Returns all metadata rows of the store and its groups. The keys include their prefix.
 pub(super) fn read_metadata_rows(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
     let mut options = ReadOptions::default();
-    options.set_iterate_range(PrefixRange(&METADATA[..]));
+    options.set_iterate_range(PrefixRange(&METADATA_PREFIX[..]));
     let mut found = Vec::new();
     let mut rows = db.raw_iterator_opt(options);
     rows.seek_to_first();

@@ -42,7 +42,7 @@ impl Executor<'_> {
         if command.number == 0 || (!end.is_empty() && first >= end) {
             return Ok(Outcome::number(0));
         }
-        if let Some(rejection) = self.budget.begin_range() {
+        if let Some(rejection) = self.budget.begin_range_scan() {
             return Ok(rejection);
         }
         let limit = usize::try_from(command.number).ok();
@@ -108,13 +108,13 @@ impl Executor<'_> {
         let mut merger = KeyMerger {
             lookup,
             stored,
-            precedes: if from_end {
+            scan_order: if from_end {
                 Ordering::Greater
             } else {
                 Ordering::Less
             },
             limit: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
-            record_start: self.record_start,
+            record_first_write: self.record_first_write,
             time: self.time,
             budget: &mut self.budget,
         };
@@ -133,10 +133,10 @@ struct KeyMerger<'m, 'o> {
     stored: StoredKeyIterator<'m>,
     /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
     /// `Greater` for a descending one.
-    precedes: Ordering,
+    scan_order: Ordering,
     limit: usize,
     /// The overlay position of the first write of the current record (log entry).
-    record_start: usize,
+    record_first_write: usize,
     /// The current log time (the replicated clock). Keys that have expired by then are skipped.
     time: u64,
     budget: &'m mut CostBudget,
@@ -153,16 +153,16 @@ impl<'o> KeyMerger<'_, 'o> {
         while keys.len() < self.limit {
             let ordering = match (overlay_keys.peek(), self.stored.key()) {
                 (None, None) => break,
-                (Some(_), None) => self.precedes,
-                (None, Some(_)) => self.precedes.reverse(),
+                (Some(_), None) => self.scan_order,
+                (None, Some(_)) => self.scan_order.reverse(),
                 (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
             };
-            let advance_stored = ordering != self.precedes;
-            let found = if ordering != self.precedes.reverse() {
+            let advance_stored = ordering != self.scan_order;
+            let found = if ordering != self.scan_order.reverse() {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
                 let (position, is_live) = self.lookup.last_write(key, self.time);
-                if !is_live && position >= self.record_start {
+                if !is_live && position >= self.record_first_write {
                     self.budget.charge_skipped_key(key);
                 }
                 is_live.then_some(key)

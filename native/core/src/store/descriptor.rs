@@ -31,8 +31,8 @@ impl KeyRange {
 
     /// Returns true if the range is not empty and its bounds are within the key size limit.
     pub fn is_valid(&self) -> bool {
-        let is_short = self.start.len().max(self.end.len()) <= KEY_BYTES_MAX;
-        is_short && (self.end.is_empty() || self.start < self.end)
+        let are_bounds_within_limit = self.start.len().max(self.end.len()) <= KEY_BYTES_MAX;
+        are_bounds_within_limit && (self.end.is_empty() || self.start < self.end)
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {

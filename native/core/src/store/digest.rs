@@ -93,7 +93,7 @@ impl Store {
         digest.add(&[u8::from(*system)]);
         for (from, end) in snapshot.descriptor().row_ranges() {
             let mut options = ReadOptions::default();
-            options.set_snapshot(snapshot.snapshot());
+            options.set_snapshot(snapshot.rocksdb_snapshot());
             options.set_iterate_lower_bound(from);
             options.set_iterate_upper_bound(end);
             options.fill_cache(false);

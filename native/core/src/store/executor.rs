@@ -50,10 +50,10 @@ pub(super) struct Executor<'a> {
     pub(super) result_builder: ResultBuilder,
     pub(super) budget: CostBudget,
     /// The position in `open_batch.overlay` of the current record's first write.
-    pub(super) record_start: usize,
+    pub(super) record_first_write: usize,
     /// During a cross-shard command, the position in `open_batch.overlay` at which the copies of
     /// other shards' keys begin (see `txn/cross_shard.rs`). `usize::MAX` at other times.
-    pub(super) imported_start: usize,
+    pub(super) imported_first_write: usize,
     /// The log time of the current record: the replicated clock, in ms, that decides expiry.
     pub(super) time: u64,
     pub(super) term: u64,
@@ -73,8 +73,8 @@ impl<'a> Executor<'a> {
             open_batch,
             result_builder: ResultBuilder::default(),
             budget: CostBudget::default(),
-            record_start: 0,
-            imported_start: usize::MAX,
+            record_first_write: 0,
+            imported_first_write: usize::MAX,
             time: 0,
             term: 0,
             change_log_bytes: 0,
@@ -84,7 +84,7 @@ impl<'a> Executor<'a> {
 
     /// Returns true if the apply batch should be written before another record is executed.
     pub(super) fn is_full(&self, result_bytes: usize) -> bool {
-        self.open_batch.bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
+        self.open_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
             || self.open_batch.split.is_some()
     }
@@ -103,7 +103,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), StoreError> {
         let header = record.header();
         self.check_sequence(&header)?;
-        self.record_start = self.open_batch.overlay.writes().len();
+        self.record_first_write = self.open_batch.overlay.writes().len();
         // Log time never goes backwards, even if the header does, so expired keys cannot reappear.
         self.time = header
             .time
@@ -115,7 +115,7 @@ impl<'a> Executor<'a> {
         self.budget.begin_record();
         self.result_builder.begin_record();
         let start = out.len();
-        if self.context.mode.results {
+        if self.context.mode.wants_results {
             out.extend_from_slice(&header.index.to_le_bytes());
             out.extend_from_slice(&header.term.to_le_bytes());
             out.extend_from_slice(&[0; 8]);
@@ -127,7 +127,7 @@ impl<'a> Executor<'a> {
             Some(0..=REVISIONS_SKIPPED_MAX) => header.first_revision,
             _ => next_revision,
         };
-        let count = match header.kind {
+        let batch_count = match header.kind {
             // The first no-op entry of a log carries the cluster id. The payloads of later ones are
             // ignored.
             KIND_NOOP if cluster_id == [0; 16] => {
@@ -150,10 +150,10 @@ impl<'a> Executor<'a> {
                 ));
             }
         };
-        if self.context.mode.results {
-            let bytes = (out.len() - start - 24) as u32;
-            out[start + 16..start + 20].copy_from_slice(&count.to_le_bytes());
-            out[start + 20..start + 24].copy_from_slice(&bytes.to_le_bytes());
+        if self.context.mode.wants_results {
+            let remaining_bytes = (out.len() - start - 24) as u32;
+            out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
+            out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
         }
         self.open_batch.applied = AppliedPosition {
             index: header.index,
@@ -202,7 +202,7 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<u32, StoreError> {
         let mut revision = revisions.start;
-        let mut count = 0;
+        let mut batch_count = 0;
         for bytes in batches(payload) {
             let batch = bytes.ok().and_then(|bytes| parse_batch(bytes).ok());
             let fits_revisions =
@@ -211,19 +211,19 @@ impl<'a> Executor<'a> {
                 break;
             };
             let start = out.len();
-            if self.context.mode.results {
+            if self.context.mode.wants_results {
                 out.extend_from_slice(&[0; 8]);
             }
             self.execute_batch(&batch, revision, out)?;
-            if self.context.mode.results {
+            if self.context.mode.wants_results {
                 let length = (out.len() - start - 8) as u32;
                 out[start..start + 4].copy_from_slice(&length.to_le_bytes());
                 out.resize(start + 8 + (length as usize).next_multiple_of(8), 0);
             }
             revision += u64::from(batch.count);
-            count += 1;
+            batch_count += 1;
         }
-        Ok(count)
+        Ok(batch_count)
     }
 
     /// Executes or rejects one client batch, whose first command has `revision`. A batch with
@@ -252,11 +252,11 @@ impl<'a> Executor<'a> {
             }
             if batch.register {
                 let sessions_max = self.context.limits.sessions_max;
-                let table = self.context.sessions;
+                let session_table = self.context.sessions;
                 let staged_sessions = &mut self.open_batch.staged_sessions;
-                staged_sessions.register(table, sessions_max, revision, batch.secret);
+                staged_sessions.register(session_table, sessions_max, revision, batch.secret);
             } else {
-                self.execute_commands(batch, revision, self.context.mode.results)?;
+                self.execute_commands(batch, revision, self.context.mode.wants_results)?;
             }
             self.reply(out, batch, STATUS_APPLIED, revision, 0);
             return Ok(());
@@ -281,10 +281,10 @@ impl<'a> Executor<'a> {
                     .record_session_results(batch, revision, &self.result_builder);
                 self.reply(out, batch, STATUS_APPLIED, revision, last_sequence);
             }
-            Admission::Duplicate(original) if self.context.mode.results => {
-                let applied = original.location != ResultLocation::Discarded;
-                let head = ResultBatchHeader {
-                    status: if applied {
+            Admission::Duplicate(original) if self.context.mode.wants_results => {
+                let has_results = original.location != ResultLocation::Discarded;
+                let header = ResultBatchHeader {
+                    status: if has_results {
                         STATUS_APPLIED
                     } else {
                         STATUS_RESULTS_DISCARDED
@@ -293,7 +293,7 @@ impl<'a> Executor<'a> {
                     count: original.count,
                     last_sequence,
                 };
-                self.reply_to_duplicate(batch, head, original.location, out)?;
+                self.reply_to_duplicate(batch, header, original.location, out)?;
             }
             Admission::Duplicate(_) => {}
         }

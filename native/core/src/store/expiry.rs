@@ -86,19 +86,19 @@ impl Executor<'_> {
         }
         if self.open_batch.txn_locks.is_locked(key) {
             let timer = self.timer(key)?;
-            let queue = timer
+            let lock_state = timer
                 .entry(&self.open_batch.timers)
                 .unwrap_or_default()
                 .1
                 .to_vec();
-            self.budget.charge(queue.len());
+            self.budget.charge(lock_state.len());
             self.open_batch
                 .timers
-                .put(key, self.time + LOCKED_KEY_RETRY_MS, &queue);
+                .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
             return Ok(Outcome::DONE);
         }
-        let queue = self.load_lock_state(key, revision)?;
-        self.save_lock_state(key, &queue);
+        let lock_state = self.load_lock_state(key, revision)?;
+        self.save_lock_state(key, &lock_state);
         Ok(Outcome::DONE)
     }
 

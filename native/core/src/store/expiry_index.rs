@@ -33,7 +33,7 @@ pub(super) struct ExpiryIndex {
     /// apply batch).
     open_batch_due: u64,
     /// The earliest due time among the timers that are being written (the closed apply batch).
-    on_batch_closed: u64,
+    closed_batch_due: u64,
     /// The earliest due time among the spans that are checked out.
     checked_out_due: u64,
     /// The number of timers set since the last search, and in the interval before that search.
@@ -46,7 +46,7 @@ impl ExpiryIndex {
             spans: BTreeMap::new(),
             by_due_time: BTreeSet::new(),
             open_batch_due: NEVER,
-            on_batch_closed: NEVER,
+            closed_batch_due: NEVER,
             checked_out_due: NEVER,
             recent_timer_counts: [0; 2],
         };
@@ -61,7 +61,7 @@ impl ExpiryIndex {
         let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
         stored
             .min(self.open_batch_due)
-            .min(self.on_batch_closed)
+            .min(self.closed_batch_due)
             .min(self.checked_out_due)
     }
 
@@ -73,18 +73,18 @@ impl ExpiryIndex {
             .fold(self.open_batch_due, |due, timer| due.min(timer.revision));
     }
 
-    pub(super) fn on_batch_closed(&mut self) {
-        self.on_batch_closed = std::mem::replace(&mut self.open_batch_due, NEVER);
+    pub(super) fn on_apply_batch_closed(&mut self) {
+        self.closed_batch_due = std::mem::replace(&mut self.open_batch_due, NEVER);
     }
 
     /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
     /// `earliest_due()`.
-    pub(super) fn on_batch_written(&mut self, timers: &Overlay) -> u64 {
+    pub(super) fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
             self.lower_due_time(timers.key(timer), timer.revision);
             self.recent_timer_counts[0] += usize::from(timer.revision != NEVER);
         }
-        self.on_batch_closed = NEVER;
+        self.closed_batch_due = NEVER;
         self.earliest_due()
     }
 

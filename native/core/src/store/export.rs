@@ -58,13 +58,13 @@ impl Export {
     /// change log, data and expiry timers, but not the applied position.
     ///
     /// Returns true if the export is complete. Otherwise the next call continues with the next row.
-    pub fn rows(
+    pub fn visit_rows(
         &mut self,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<bool, StoreError> {
         while let Some((from, end)) = self.remaining_ranges.pop() {
             let mut options = ReadOptions::default();
-            options.set_snapshot(self.snapshot.snapshot());
+            options.set_snapshot(self.snapshot.rocksdb_snapshot());
             options.fill_cache(false); // do not evict frequently read blocks
             options.set_iterate_lower_bound(from);
             options.set_iterate_upper_bound(end.clone());

@@ -68,22 +68,22 @@ pub(crate) const ROWS: Target = &[
         },
     ),
 ];
-pub(crate) const EXECUTE: Decoder = Decoder::new("evaluate", sample_batches, |batch| {
+pub(crate) const EXECUTE: Decoder = Decoder::new("execute", sample_batches, |batch| {
     parse_batch(batch)
         .map(|_| with_store(|store| execute_and_undo(store, &[&*batch]).unwrap()))
         .is_ok()
 })
-.with_memory(STORE_BYTES);
+.with_base_allowance(STORE_BYTES);
 pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
-    "answer",
+    "read-request",
     || vec![sample_read(), sample_scan(), sample_changes()],
     |request| with_store(|store| fuzz_read_request(store, request)),
 )
-.with_memory(STORE_BYTES);
+.with_base_allowance(STORE_BYTES);
 pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
     fuzz_row(bytes) && with_store(|store| fuzz_forged_row(store, bytes))
 })
-.with_memory(STORE_BYTES);
+.with_base_allowance(STORE_BYTES);
 
 const GROUP: u32 = 1;
 const STORE_BYTES: usize = 16 << 20;
@@ -135,7 +135,7 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
     ]
     .concat();
     let mode = ApplyMode {
-        results: true,
+        wants_results: true,
         no_slowdown: true,
     };
     match store.execute(
@@ -223,7 +223,7 @@ fn sample_store() -> Store {
     let store = Store::open(Path::new("/store"), b"fuzz", options).unwrap();
     let record = sample_record(KIND_COMMANDS, 1, &build_payload(&sample_batches()));
     let mode = ApplyMode {
-        results: false,
+        wants_results: false,
         no_slowdown: false,
     };
     store

@@ -7,7 +7,7 @@ use super::database::read_metadata_rows;
 use super::keys::{parse_state_key, parse_tombstone_key};
 use super::{AppliedPosition, KeyRange, StoreError};
 
-const VERSION: u8 = 2;
+const FORMAT_VERSION: u8 = 2;
 const FIXED_BYTES: usize = 62;
 
 /// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
@@ -31,7 +31,7 @@ impl GroupState {
     /// ```
     pub(super) fn encode(&self) -> Vec<u8> {
         let KeyRange { start, end, system } = &self.key_range;
-        let mut value = vec![VERSION];
+        let mut value = vec![FORMAT_VERSION];
         value.extend_from_slice(&self.data_keyspace.to_le_bytes());
         value.extend_from_slice(&self.session_keyspace.to_le_bytes());
         value.push(u8::from(*system));
@@ -57,7 +57,7 @@ impl GroupState {
         let u16_at =
             |offset: usize| usize::from(u16::from_le_bytes([fixed[offset], fixed[offset + 1]]));
         let (start, end) = keys.split_at_checked(u16_at(10)).ok_or_else(corrupted)?;
-        if fixed[0] != VERSION || fixed[9] > 1 || end.len() != u16_at(12) {
+        if fixed[0] != FORMAT_VERSION || fixed[9] > 1 || end.len() != u16_at(12) {
             return Err(corrupted());
         }
         Ok(GroupState {

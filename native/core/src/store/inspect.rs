@@ -6,7 +6,7 @@ use rocksdb::{DB, InfoLogger, LogLevel, ReadOptions};
 
 use super::compaction_throttle::CompactionUrgency;
 use super::group_state::{GroupState, read_group_states};
-use super::keys::{PREFIX_BYTES, SESSION_HEAD, data_rows, session_rows};
+use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_rows, session_rows};
 use super::options::StoreOptions;
 use super::{AppliedPosition, KeyRange, StoreError};
 
@@ -51,7 +51,7 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
             summary.bytes += (key.len() + value.len()) as u64;
-            let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_HEAD);
+            let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
             summary.keys += u64::from(is_data);
             summary.sessions += u64::from(is_session);
             rows.next();

@@ -27,7 +27,7 @@
 //! ```
 
 use super::sessions::is_valid_session;
-use super::txn::{IMPORTED, PREPARED, is_valid_txn_lock_row};
+use super::txn::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 use super::{KeyRange, StoreError};
 use crate::command::limits;
 
@@ -43,11 +43,11 @@ const KIND_SESSION: u8 = 2;
 const KIND_DATA: u8 = 3;
 const KIND_TIMER: u8 = 4;
 
-pub(super) const SESSION_HEAD: u8 = b'h';
-pub(super) const SESSION_RESULT: u8 = b'r';
-pub(super) const USERS: &[u8] = b"users";
-pub(super) const CHANGE_LOG_HEAD: u8 = b'w';
-const CHANGE_LOG_PAGE: u8 = b'x';
+pub(super) const SESSION_ROW_TAG: u8 = b'h';
+pub(super) const SESSION_RESULT_TAG: u8 = b'r';
+pub(super) const USERS_KEY: &[u8] = b"users";
+pub(super) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
+const CHANGE_LOG_PAGE_TAG: u8 = b'x';
 pub(super) const CHANGE_LOG_HEAD_BYTES: usize = 40;
 /// Pages are small because every write of new changes rewrites the last page.
 pub(super) const CHANGE_LOG_PAGE_BYTES: usize = 4 * 1024;
@@ -71,11 +71,11 @@ pub(super) const fn timer_prefix(keyspace: u32) -> Prefix {
 /// Maps the key of a row from a Raft snapshot, which has no keyspace id, to its prefix on this node
 /// and its suffix.
 pub(super) fn locate_exported_row(
-    row: &[u8],
+    exported_key: &[u8],
     data_keyspace: u32,
     session_keyspace: u32,
 ) -> (Prefix, &[u8]) {
-    let (kind, rest) = row.split_at(PREFIX_BYTES - KEYSPACE_ID_BYTES);
+    let (kind, rest) = exported_key.split_at(PREFIX_BYTES - KEYSPACE_ID_BYTES);
     let keyspace = match kind {
         [KIND_SESSION] => session_keyspace,
         _ => data_keyspace,
@@ -88,7 +88,7 @@ pub(super) const fn session_prefix(keyspace: u32) -> Prefix {
 }
 
 /// The prefix of the metadata rows of the store and its groups.
-pub(super) const METADATA: Prefix = prefix(0, KIND_METADATA);
+pub(super) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
 
 /// A range of RocksDB keys: the inclusive start and the exclusive end.
 pub(super) type RowRange = (Vec<u8>, Vec<u8>);
@@ -141,63 +141,69 @@ pub(super) const fn keyspace_end(keyspace: u32) -> Prefix {
     prefix(keyspace, u8::MAX)
 }
 
-pub(super) const IDENTITY: &[u8] = b"identity";
-const STATE: [u8; 5] = *b"group";
-const LOG_BASE: [u8; 9] = *b"installed";
-const REMOVED: [u8; 7] = *b"removed";
+pub(super) const IDENTITY_KEY: &[u8] = b"identity";
+const STATE_TAG: [u8; 5] = *b"group";
+const LOG_BASE_TAG: [u8; 9] = *b"installed";
+const TOMBSTONE_TAG: [u8; 7] = *b"removed";
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `GroupState`.
 pub(super) fn state_key(group: u32) -> [u8; 9] {
     let mut key = [0; 9];
-    key[..5].copy_from_slice(&STATE);
+    key[..5].copy_from_slice(&STATE_TAG);
     key[5..].copy_from_slice(&group.to_be_bytes());
     key
 }
 
 /// Returns the group id if `key` is the full key of a `GroupState`.
 pub(super) fn parse_state_key(key: &[u8]) -> Option<u32> {
-    let group = key.strip_prefix(&METADATA)?.strip_prefix(&STATE)?;
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&STATE_TAG)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's pending `LogBase`.
 pub(super) fn log_base_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
-    key[..9].copy_from_slice(&LOG_BASE);
+    key[..9].copy_from_slice(&LOG_BASE_TAG);
     key[9..].copy_from_slice(&group.to_be_bytes());
     key
 }
 
 /// Returns the group id if `key` is the full key of a pending `LogBase`.
 pub(super) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
-    let group = key.strip_prefix(&METADATA)?.strip_prefix(&LOG_BASE)?;
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&LOG_BASE_TAG)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `Tombstone`.
 pub(super) fn tombstone_key(group: u32) -> [u8; 11] {
     let mut key = [0; 11];
-    key[..7].copy_from_slice(&REMOVED);
+    key[..7].copy_from_slice(&TOMBSTONE_TAG);
     key[7..].copy_from_slice(&group.to_be_bytes());
     key
 }
 
 /// Returns the group id if `key` is the full key of a `Tombstone`.
 pub(super) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
-    let group = key.strip_prefix(&METADATA)?.strip_prefix(&REMOVED)?;
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&TOMBSTONE_TAG)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
 /// Returns the key suffix, after `session_prefix`, of a session.
-pub(super) fn session_head_key(id: u64) -> [u8; 9] {
-    let mut key = [SESSION_HEAD; 9];
+pub(super) fn session_row_key(id: u64) -> [u8; 9] {
+    let mut key = [SESSION_ROW_TAG; 9];
     key[1..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
 /// Returns the key suffix, after `session_prefix`, of a batch's stored results.
 pub(super) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
-    let mut key = [SESSION_RESULT; 17];
+    let mut key = [SESSION_RESULT_TAG; 17];
     key[1..9].copy_from_slice(&id.to_be_bytes());
     key[9..].copy_from_slice(&sequence.to_be_bytes());
     key
@@ -205,7 +211,7 @@ pub(super) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
 
 /// Returns the key suffix, after `session_prefix`, of a change log page.
 pub(super) fn change_log_page_key(number: u64) -> [u8; 9] {
-    let mut key = [CHANGE_LOG_PAGE; 9];
+    let mut key = [CHANGE_LOG_PAGE_TAG; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
@@ -213,16 +219,20 @@ pub(super) fn change_log_page_key(number: u64) -> [u8; 9] {
 /// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
 pub(super) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
-        [KIND_SESSION, SESSION_HEAD, id @ ..] => id.len() == 8 && is_valid_session(value),
-        [KIND_SESSION, SESSION_RESULT, id @ ..] => id.len() == 16,
-        [KIND_SESSION, IMPORTED | PREPARED, name @ ..] => is_valid_txn_lock_row(name, value),
-        [KIND_SESSION, CHANGE_LOG_HEAD] => value.len() == CHANGE_LOG_HEAD_BYTES,
-        [KIND_SESSION, CHANGE_LOG_PAGE, number @ ..] => {
+        [KIND_SESSION, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
+        [KIND_SESSION, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
+        [
+            KIND_SESSION,
+            IMPORTED_LOCK_TAG | PREPARED_LOCK_TAG,
+            suffix @ ..,
+        ] => is_valid_txn_lock_row(suffix, value),
+        [KIND_SESSION, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
+        [KIND_SESSION, CHANGE_LOG_PAGE_TAG, number @ ..] => {
             number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
-        [KIND_SESSION, name @ ..] if name == USERS => is_valid_value(value),
-        [KIND_DATA | KIND_TIMER, name @ ..] => {
-            (1..=limits::KEY_BYTES_MAX).contains(&name.len()) && is_valid_value(value)
+        [KIND_SESSION, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
+        [KIND_DATA | KIND_TIMER, suffix @ ..] => {
+            (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
         }
         _ => false,
     }

@@ -33,7 +33,7 @@ type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
 /// The state of a lock at the log entry that is being executed.
 pub(super) struct LockState {
     /// The revision and expiry time of the lock's key, or `None` if the lock is free.
-    key_version: Option<(u64, u64)>,
+    revision_and_expiry: Option<(u64, u64)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
     holder: Option<RequestId>,
     /// The waiters in FIFO order. Each has the log time at which it is dropped unless it renews its
@@ -44,7 +44,11 @@ pub(super) struct LockState {
 impl Executor<'_> {
     /// Executes a lock, renew or unlock command. The result of lock and renew is the fencing token
     /// if the request holds the lock. The result of unlock is 1 if the request held it.
-    pub(super) fn lock(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
+    pub(super) fn execute_lock(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
             return Ok(());
@@ -52,35 +56,35 @@ impl Executor<'_> {
         let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
         let (&request_id, value) = command.value.split_first_chunk().expect("verified");
         let mut state = self.load_lock_state(name, revision)?;
-        let held_version = state
-            .key_version
+        let held_by_request = state
+            .revision_and_expiry
             .filter(|_| state.holder == Some(request_id));
         let is_next = state
             .waiters
             .first()
             .is_none_or(|(first, _)| *first == request_id);
-        match (command.kind, held_version) {
+        match (command.kind, held_by_request) {
             (kind::UNLOCK, _) => {
-                if held_version.is_some() {
+                if held_by_request.is_some() {
                     self.open_batch.overlay.delete(name, revision);
-                    (state.key_version, state.holder) = (None, None);
+                    (state.revision_and_expiry, state.holder) = (None, None);
                 }
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
                 self.result_builder
-                    .push_outcome(Outcome::number(held_version.is_some().into()));
+                    .push_outcome(Outcome::number(held_by_request.is_some().into()));
             }
             // A renewal, or a retried lock command, by the current holder.
             (_, Some((token, _))) => {
                 self.update_expiry(name, expires_at)?;
-                state.key_version = Some((token, expires_at));
+                state.revision_and_expiry = Some((token, expires_at));
                 self.result_builder
                     .push_outcome(Outcome::number(token as i64));
             }
             (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
-            _ if state.key_version.is_none() && is_next => {
+            _ if state.revision_and_expiry.is_none() && is_next => {
                 self.open_batch.overlay.put(name, revision, value);
                 self.open_batch.overlay.last_write().expires_at = expires_at;
-                (state.key_version, state.holder) =
+                (state.revision_and_expiry, state.holder) =
                     (Some((revision, expires_at)), Some(request_id));
                 state.waiters.retain(|(waiter, _)| *waiter != request_id);
                 self.result_builder
@@ -115,7 +119,7 @@ impl Executor<'_> {
         name: &[u8],
         revision: u64,
     ) -> Result<LockState, StoreError> {
-        let key_version = self.delete_if_expired(name, revision)?;
+        let revision_and_expiry = self.delete_if_expired(name, revision)?;
         let timer = self.timer(name)?;
         let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
         self.budget.charge(bytes.len());
@@ -123,11 +127,11 @@ impl Executor<'_> {
             let (&request_id, number) = slot.split_first_chunk()?;
             Some((request_id, split_u64(number)?.0))
         });
-        let holder = slots
-            .next()
-            .filter(|(_, token)| key_version.is_some_and(|(revision, _)| revision == *token));
+        let holder = slots.next().filter(|(_, token)| {
+            revision_and_expiry.is_some_and(|(revision, _)| revision == *token)
+        });
         Ok(LockState {
-            key_version,
+            revision_and_expiry,
             holder: holder.map(|(request_id, _)| request_id),
             waiters: slots
                 .filter(|(_, expires_at)| *expires_at > self.time)
@@ -138,19 +142,19 @@ impl Executor<'_> {
     /// Stores the lock's state in its timer, which is due when the key or the first waiter expires.
     /// If the lock is free, notifies the first waiter through the change log.
     pub(super) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
-        let first = state.waiters.first();
-        if let (None, Some((request_id, _))) = (state.key_version, first) {
+        let first_waiter = state.waiters.first();
+        if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {
             self.emit_event(change::LOCK_AVAILABLE, 0, request_id, &[]);
         }
-        let (token, expires_at) = state.key_version.unwrap_or((0, NEVER));
-        let due = first.map_or(expires_at, |(_, waiter_expiry)| {
+        let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
+        let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {
             expires_at.min(*waiter_expiry)
         });
         if due == NEVER {
             return self.open_batch.timers.delete(name, NEVER);
         }
         let mut bytes = Vec::new();
-        if state.holder.is_some() || first.is_some() {
+        if state.holder.is_some() || first_waiter.is_some() {
             let holder = state
                 .holder
                 .map(|request_id| (request_id, token))

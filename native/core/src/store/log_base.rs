@@ -12,7 +12,7 @@
 
 use super::AppliedPosition;
 
-const VERSION: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 const FIXED_BYTES: usize = 41;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl LogBase {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
+        let mut out = vec![FORMAT_VERSION];
         let numbers = [
             self.index,
             self.term,
@@ -57,19 +57,19 @@ impl LogBase {
     /// Returns `None` if `bytes` is too short or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
-        let number = |offset: usize| {
+        let u64_at = |offset: usize| {
             u64::from_le_bytes(
                 fixed[offset..offset + 8]
                     .try_into()
                     .expect("the slice has 8 bytes"),
             )
         };
-        (fixed[0] == VERSION).then(|| LogBase {
-            index: number(1),
-            term: number(9),
-            time: number(17),
-            next_revision: number(25),
-            conf_index: number(33),
+        (fixed[0] == FORMAT_VERSION).then(|| LogBase {
+            index: u64_at(1),
+            term: u64_at(9),
+            time: u64_at(17),
+            next_revision: u64_at(25),
+            conf_index: u64_at(33),
             conf: conf.to_vec(),
         })
     }

@@ -112,7 +112,8 @@ impl<'a> Executor<'a> {
     /// the value.
     pub(super) fn read_and_charge(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current(key)?;
-        if !matches!(current, CurrentValue::InOverlay(position) if position >= self.record_start) {
+        if !matches!(current, CurrentValue::InOverlay(position) if position >= self.record_first_write)
+        {
             let entry = current.entry(&self.open_batch.overlay);
             self.budget
                 .charge(entry.map_or(0, |(_, value)| value.len()));
@@ -125,7 +126,7 @@ impl<'a> Executor<'a> {
     pub(super) fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {
         match current {
             CurrentValue::InOverlay(position) => {
-                *position >= self.record_start
+                *position >= self.record_first_write
                     && matches!(
                         self.open_batch.overlay.writes()[*position].value,
                         Value::Buffer { .. }

@@ -9,7 +9,8 @@
 //! error. Its write is never treated as new, or as having the wrong secret.
 
 use super::keys::{
-    METADATA, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key, state_key,
+    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key,
+    state_key,
 };
 use super::write_batch::WriteBatchBuilder;
 use super::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
@@ -142,8 +143,8 @@ impl Store {
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
         for other in groups.into_iter().filter(|other| *other != group) {
-            batch.delete(&METADATA, &state_key(other));
-            batch.delete(&METADATA, &log_base_key(other));
+            batch.delete(&METADATA_PREFIX, &state_key(other));
+            batch.delete(&METADATA_PREFIX, &log_base_key(other));
         }
         self.database.write(batch.finish(), false)?;
         self.install_state(group, merged, KeyRange::default(), applied, &[])

@@ -142,16 +142,18 @@ impl StoreOptions {
         // The storage engine (`crate::engine`) flushes at `memtable_bytes`, after checking the free
         // disk space. RocksDB's own limit is twice that, and is only a fallback: RocksDB does not
         // check the space, and rejects writes for seconds after a flush finds the disk full.
-        let (size, count) = match self.memory_disk {
+        let (write_buffer_bytes, write_buffer_count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
             Some(_) => (self.memtable_bytes, 3),
         };
-        options.set_write_buffer_size(size);
-        options.set_max_write_buffer_number(count);
+        options.set_write_buffer_size(write_buffer_bytes);
+        options.set_max_write_buffer_number(write_buffer_count);
         // With a Bloom filter of 2% of the memtable size, most lookups of absent keys avoid
         // searching the memtable.
         options.set_memtable_whole_key_filtering(true);
-        options.set_memtable_prefix_bloom_ratio(0.02 * self.memtable_bytes as f64 / size as f64);
+        options.set_memtable_prefix_bloom_ratio(
+            0.02 * self.memtable_bytes as f64 / write_buffer_bytes as f64,
+        );
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);

@@ -104,10 +104,10 @@ impl Overlay {
         &mut self,
         key: &[u8],
         revision: u64,
-        head: &[u8],
+        existing: &[u8],
         suffix: &[u8],
     ) {
-        let value = self.buffer([head, suffix].concat());
+        let value = self.add_buffer([existing, suffix].concat());
         self.push(key, revision, value);
     }
 
@@ -126,8 +126,8 @@ impl Overlay {
         let value = match self.writes[position].value {
             Value::Absent => Value::Bytes(self.store_bytes(suffix)),
             Value::Bytes(span) => {
-                let joined = [self.span(span), suffix].concat();
-                self.buffer(joined)
+                let joined = [self.span_bytes(span), suffix].concat();
+                self.add_buffer(joined)
             }
             Value::Buffer { buffer, length } => {
                 let bytes = &mut self.buffers[buffer as usize];
@@ -143,7 +143,7 @@ impl Overlay {
         self.push(key, revision, value);
     }
 
-    fn buffer(&mut self, bytes: Vec<u8>) -> Value {
+    fn add_buffer(&mut self, bytes: Vec<u8>) -> Value {
         let value = Value::Buffer {
             buffer: self.buffers.len() as u32,
             length: bytes.len() as u32,
@@ -187,7 +187,7 @@ impl Overlay {
         Some(StoredValue {
             revision: write.revision,
             expires_at: write.expires_at,
-            bytes: self.resolve(write.value)?,
+            bytes: self.value_bytes(write.value)?,
         })
     }
 
@@ -202,20 +202,20 @@ impl Overlay {
     }
 
     #[inline]
-    fn span(&self, span: Span) -> &[u8] {
+    fn span_bytes(&self, span: Span) -> &[u8] {
         &self.bytes[span.start as usize..span.end as usize]
     }
 
     #[inline]
     pub(super) fn key(&self, write: &Write) -> &[u8] {
-        self.span(write.key)
+        self.span_bytes(write.key)
     }
 
     /// Returns the bytes of `value`, or `None` for a deletion.
-    pub(super) fn resolve(&self, value: Value) -> Option<&[u8]> {
+    pub(super) fn value_bytes(&self, value: Value) -> Option<&[u8]> {
         match value {
             Value::Absent => None,
-            Value::Bytes(span) => Some(self.span(span)),
+            Value::Bytes(span) => Some(self.span_bytes(span)),
             Value::Buffer { buffer, length } => {
                 Some(&self.buffers[buffer as usize][..length as usize])
             }
@@ -357,7 +357,7 @@ mod tests {
         keys.into_iter()
             .map(|key| {
                 let position = overlay.find(&key).expect("a write");
-                let value = overlay.resolve(overlay.writes()[position].value);
+                let value = overlay.value_bytes(overlay.writes()[position].value);
                 let value = value.map(<[u8]>::to_vec);
                 (key, value)
             })

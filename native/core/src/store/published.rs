@@ -70,7 +70,7 @@ impl PublishedState {
     }
 
     /// Returns `None` if the group has no state on this node.
-    pub(super) fn state(&self, group: u32) -> Option<&GroupProgress> {
+    pub(super) fn progress(&self, group: u32) -> Option<&GroupProgress> {
         let progress = self.groups.get(&group);
         progress.filter(|progress| progress.applied.index > 0)
     }

@@ -35,7 +35,7 @@ pub enum ReadTier {
 /// The result of `Store::get_cached`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CachedRead {
-    GetResult,
+    Found,
     Absent,
     NotInMemory,
 }
@@ -63,11 +63,11 @@ impl Store {
                 let snapshot = &*self.snapshot_for(&request, snapshot)?;
                 snapshot.check_read(&request)?;
                 let start = out.len();
-                let read = read_from_disk(snapshot, self.row_cache(), &request, out);
-                if read.is_err() {
+                let result = read_from_disk(snapshot, self.row_cache(), &request, out);
+                if result.is_err() {
                     out.truncate(start);
                 }
-                read.map(|()| true)
+                result.map(|()| true)
             }
         }
     }
@@ -86,11 +86,11 @@ impl Store {
         let snapshot = &*self.snapshot_for(&request, snapshot)?;
         snapshot.check_read(&request)?;
         let start = out.len();
-        let found = read_from_memory(snapshot, self.row_cache(), &request, budget_bytes, out);
-        if !matches!(found, Ok(true)) {
+        let result = read_from_memory(snapshot, self.row_cache(), &request, budget_bytes, out);
+        if !matches!(result, Ok(true)) {
             out.truncate(start);
         }
-        found
+        result
     }
 
     /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
@@ -154,7 +154,7 @@ impl Store {
     ) -> Result<Option<CachedRead>, StoreError> {
         let (key, time, sequence) = {
             let published = self.published.lock();
-            let state = published.state(group);
+            let state = published.progress(group);
             let state = state.filter(|state| is_readable(&state.descriptor, key));
             let Some(state) = state.filter(|_| published.pending_write.is_none()) else {
                 return Ok(None);
@@ -192,7 +192,7 @@ fn append_cached_value(
         return Ok(CachedRead::Absent);
     };
     out.extend_from_slice(stored.bytes);
-    Ok(CachedRead::GetResult)
+    Ok(CachedRead::Found)
 }
 
 /// The result of a RocksDB lookup.

@@ -138,13 +138,13 @@ impl ReadSnapshot {
     /// Returns an iterator over a range of rows. The caller must seek it first.
     pub(super) fn iterator(&self, (from, end): RowRange) -> DBRawIterator<'_> {
         let mut options = ReadOptions::default();
-        options.set_snapshot(self.snapshot());
+        options.set_snapshot(self.rocksdb_snapshot());
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
         self.database().db.raw_iterator_opt(options)
     }
 
-    pub(super) fn snapshot(&self) -> &Snapshot<'_> {
+    pub(super) fn rocksdb_snapshot(&self) -> &Snapshot<'_> {
         &self.0.snapshot.snapshot
     }
 
@@ -169,7 +169,7 @@ impl Store {
         {
             Some(written) => written,
             None => {
-                let state = published.state(group)?;
+                let state = published.progress(group)?;
                 (state.descriptor.clone(), state.applied)
             }
         };

@@ -56,7 +56,7 @@ enum RedisStatus {
     /// Rolled back, because the request used a key that it had not declared in a sub-command, and
     /// that is locked or in another shard. The result's value is that key, so that the retry can
     /// declare it.
-    KeyMissing,
+    KeyInaccessible,
 }
 
 impl Executor<'_> {
@@ -65,11 +65,13 @@ impl Executor<'_> {
     pub(super) fn execute_redis(
         &mut self,
         command: &Command<'_>,
-        parts: &mut Commands<'_>,
+        sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        let parts = parts.take(command.parts.into());
-        let watched: Vec<_> = parts.filter(|part| part.kind == kind::UNCHANGED).collect();
+        let sub_commands = sub_commands.take(command.sub_command_count.into());
+        let watched: Vec<_> = sub_commands
+            .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
+            .collect();
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
             return Ok(());
@@ -79,31 +81,31 @@ impl Executor<'_> {
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
-        let mut keys = ExecutorKeys {
+        let mut key_access = ExecutorKeyAccess {
             executor: self,
             readable: next_acl_scope(),
             writable: next_acl_scope(),
             revision,
             messages: Vec::new(),
             message_cost: MESSAGE_COST + command.key.len(),
-            missing_key: None,
+            inaccessible_key: None,
             store_error: None,
         };
         let result = run_commands(
             Request {
-                keys: &mut keys,
+                keys: &mut key_access,
                 received_at_ms: command.number,
             },
             command,
             list,
             &watched,
         );
-        let ExecutorKeys {
+        let ExecutorKeyAccess {
             messages,
-            missing_key,
+            inaccessible_key,
             store_error,
             ..
-        } = keys;
+        } = key_access;
         store_error.map_or(Ok(()), Err)?;
         let (status, bytes) = match result {
             Ok(result) => {
@@ -123,8 +125,8 @@ impl Executor<'_> {
             }
             Err(reason) => {
                 self.open_batch.rollback_keys(savepoint);
-                missing_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
-                    (RedisStatus::KeyMissing, key)
+                inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
+                    (RedisStatus::KeyInaccessible, key)
                 })
             }
         };
@@ -142,10 +144,10 @@ fn run_commands<'c>(
     watched: &[Command<'_>],
 ) -> Result<(RedisStatus, Vec<u8>), &'static str> {
     let mut has_changed = false;
-    for part in watched {
+    for watched_key in watched {
         has_changed |= !request
-            .watch_token(part.key)
-            .is_ok_and(|stamp| stamp == part.value);
+            .watch_token(watched_key.key)
+            .is_ok_and(|token| token == watched_key.value);
     }
     let status = if has_changed {
         RedisStatus::WatchedKeyChanged
@@ -187,7 +189,7 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget. An abort
 /// with an empty message means that the reason is in `inaccessible_key` or `store_error`.
-struct ExecutorKeys<'b, 'a> {
+struct ExecutorKeyAccess<'b, 'a> {
     executor: &'b mut Executor<'a>,
     readable: AclScope<'b>,
     writable: AclScope<'b>,
@@ -196,13 +198,13 @@ struct ExecutorKeys<'b, 'a> {
     /// The fixed cost of a message. It includes the command's key, which the change log stores with
     /// each message.
     message_cost: usize,
-    missing_key: Option<Vec<u8>>,
+    inaccessible_key: Option<Vec<u8>>,
     /// A local error, which must not become the command's result, or replicas would diverge (safety
     /// rule 6). The log entry is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
 }
 
-impl<'a> ExecutorKeys<'_, 'a> {
+impl<'a> ExecutorKeyAccess<'_, 'a> {
     fn with_executor<T>(
         &mut self,
         action: impl FnOnce(&mut Executor<'a>) -> Result<T, StoreError>,
@@ -217,7 +219,7 @@ impl<'a> ExecutorKeys<'_, 'a> {
         if self.executor.can_access(key) {
             return Ok(());
         }
-        self.missing_key = Some(key.to_vec());
+        self.inaccessible_key = Some(key.to_vec());
         Err(RedisError::Abort(""))
     }
 
@@ -226,7 +228,7 @@ impl<'a> ExecutorKeys<'_, 'a> {
     }
 }
 
-impl KeyAccess for ExecutorKeys<'_, '_> {
+impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     fn now(&self) -> u64 {
         self.executor.time
     }
@@ -268,7 +270,7 @@ impl KeyAccess for ExecutorKeys<'_, '_> {
             let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
                 && !key_range.contains_client_key(prefix);
             // The request is retried in that shard.
-            self.missing_key = is_in_other_shard.then(|| prefix.to_vec());
+            self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
             return Err(CROSS_SHARD_LISTING);
         }
         if self
@@ -281,7 +283,7 @@ impl KeyAccess for ExecutorKeys<'_, '_> {
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
-        if self.executor.budget.begin_range().is_some() {
+        if self.executor.budget.begin_range_scan().is_some() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
             ));

@@ -13,7 +13,7 @@
 //!          every file operation.
 
 use super::group_state::Tombstone;
-use super::keys::{METADATA, log_base_key, state_key, tombstone_key};
+use super::keys::{METADATA_PREFIX, log_base_key, state_key, tombstone_key};
 use super::write_batch::WriteBatchBuilder;
 use super::{Store, StoreError};
 
@@ -31,9 +31,14 @@ impl Store {
         };
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        batch.delete(&METADATA, &state_key(group));
-        batch.delete(&METADATA, &log_base_key(group));
-        batch.put(&METADATA, &tombstone_key(group), &tombstone.encode(), &[]);
+        batch.delete(&METADATA_PREFIX, &state_key(group));
+        batch.delete(&METADATA_PREFIX, &log_base_key(group));
+        batch.put(
+            &METADATA_PREFIX,
+            &tombstone_key(group),
+            &tombstone.encode(),
+            &[],
+        );
         self.database.write(batch.finish(), false)?;
         self.flush_memtables()?;
         self.apply_states.remove(group);
@@ -63,7 +68,12 @@ impl Store {
         };
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        batch.put(&METADATA, &tombstone_key(group), &finished.encode(), &[]);
+        batch.put(
+            &METADATA_PREFIX,
+            &tombstone_key(group),
+            &finished.encode(),
+            &[],
+        );
         self.database.write(batch.finish(), false)?;
         self.flush_memtables()?;
         self.published.lock().tombstones.insert(group, finished);

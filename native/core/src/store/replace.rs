@@ -17,7 +17,9 @@ use std::sync::atomic::Ordering;
 use super::apply_state::ApplyState;
 use super::database::read_metadata_rows;
 use super::descriptor::RangeDescriptor;
-use super::keys::{METADATA, is_valid_row, locate_exported_row, log_base_key, parse_log_base_key};
+use super::keys::{
+    METADATA_PREFIX, is_valid_row, locate_exported_row, log_base_key, parse_log_base_key,
+};
 use super::keyspace::{Garbage, Keyspace};
 use super::published::GroupProgress;
 use super::split::put_group_state;
@@ -94,7 +96,7 @@ impl Store {
         // split of this group. Write it first.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
-        if writer.closed.iter().any(must_write_first) {
+        if writer.closed_batches.iter().any(must_write_first) {
             self.write_closed(writer, false)?;
         }
         let StagedState {
@@ -106,7 +108,7 @@ impl Store {
             .with_txn_locks(txn_locks);
         self.write_state(group, &descriptor, applied, log_base)?;
         let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
-        writer.closed.clear();
+        writer.closed_batches.clear();
         self.apply_states.insert(group, apply_state);
         let mut published = self.published.lock();
         published
@@ -132,7 +134,7 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
-        let state = self.published.lock().state(group).cloned();
+        let state = self.published.lock().progress(group).cloned();
         let GroupProgress { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
         self.write_state(group, &descriptor, applied, log_base)
     }
@@ -147,7 +149,7 @@ impl Store {
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
         put_group_state(&mut batch, group, descriptor, applied);
-        batch.put(&METADATA, &log_base_key(group), log_base, &[]);
+        batch.put(&METADATA_PREFIX, &log_base_key(group), log_base, &[]);
         self.database.write(batch.finish(), false)?;
         self.flush_memtables()?;
         self.reload_flushed_indexes() // the flush also persisted all other groups
@@ -168,7 +170,7 @@ impl Store {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        batch.delete(&METADATA, &log_base_key(group));
+        batch.delete(&METADATA_PREFIX, &log_base_key(group));
         self.database.write(batch.finish(), false)
     }
 

@@ -31,7 +31,7 @@ impl<'a> Executor<'a> {
         status: u8,
         last_sequence: u64,
     ) {
-        if self.context.mode.results {
+        if self.context.mode.wants_results {
             let blocked_commands = (status == STATUS_BLOCKED)
                 .then(|| self.open_batch.txn_locks.blocked_command_results(batch));
             write_result_batch(
@@ -56,19 +56,19 @@ impl<'a> Executor<'a> {
         first_revision: u64,
         last_sequence: u64,
     ) {
-        if self.context.mode.results {
-            let head = ResultBatchHeader {
+        if self.context.mode.wants_results {
+            let header = ResultBatchHeader {
                 status,
                 first_revision,
                 count: batch.count,
                 last_sequence,
             };
-            let (results, data) = if batch.is_plain {
+            let (results, data) = if batch.has_implied_results {
                 (&[][..], &[][..])
             } else {
                 (self.result_builder.results(), self.result_builder.data())
             };
-            write_result_batch(out, head, results, data);
+            write_result_batch(out, header, results, data);
         }
     }
 
@@ -76,17 +76,17 @@ impl<'a> Executor<'a> {
     pub(super) fn reply_to_duplicate(
         &self,
         batch: &BatchView<'_>,
-        head: ResultBatchHeader,
+        header: ResultBatchHeader,
         location: ResultLocation,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         if location != ResultLocation::Stored {
-            write_result_batch(out, head, &[], &[]);
+            write_result_batch(out, header, &[], &[]);
             return Ok(());
         }
         if let Some(stored) = self.open_batch.staged_sessions.staged_results(batch) {
             let (results, data) = decode_stored_results(stored)?;
-            write_result_batch(out, head, results, data);
+            write_result_batch(out, header, results, data);
             return Ok(());
         }
         if self.context.has_unwritten_batch {
@@ -99,7 +99,7 @@ impl<'a> Executor<'a> {
             self.read_options(),
         )?;
         let (results, data) = decode_stored_results(&stored)?;
-        write_result_batch(out, head, results, data);
+        write_result_batch(out, header, results, data);
         Ok(())
     }
 

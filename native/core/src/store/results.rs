@@ -54,7 +54,7 @@ pub(super) struct ResultBuilder {
     results: Vec<u8>,
     /// The values that the results carry, concatenated.
     data: Vec<u8>,
-    data_max: usize,
+    data_bytes_max: usize,
     has_session: bool,
     /// The value bytes that the current record has returned, indexed by `has_session`.
     record_value_bytes: [usize; 2],
@@ -73,7 +73,7 @@ impl ResultBuilder {
         self.results.clear();
         self.data.clear();
         // 128 bytes are reserved for the fixed part of the `ResultBatch`.
-        self.data_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
+        self.data_bytes_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
     }
 
     pub(super) fn results(&self) -> &[u8] {
@@ -104,8 +104,12 @@ impl ResultBuilder {
         offset
     }
 
-    pub(super) fn push_failed_condition(&mut self, position: u16, entry: Option<(u64, &[u8])>) {
-        self.push_entry_result(CONDITION_FAILED, IS_CONDITION, position, entry);
+    pub(super) fn push_failed_condition(
+        &mut self,
+        condition_index: u16,
+        entry: Option<(u64, &[u8])>,
+    ) {
+        self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
     }
 
     /// Removes the failed conditions of the transaction at `offset`.
@@ -143,7 +147,7 @@ impl ResultBuilder {
             return self.push(status, flags, count, 0, 0, 0);
         };
         let spent = &mut self.record_value_bytes[usize::from(self.has_session)];
-        let fits = self.data.len() + value.len() <= self.data_max
+        let fits = self.data.len() + value.len() <= self.data_bytes_max
             && *spent + value.len() <= RECORD_VALUE_BYTES_MAX;
         let flags = flags | PRESENT | if fits { 0 } else { VALUE_OMITTED };
         if fits {

@@ -223,9 +223,9 @@ impl EntryRing {
             self.end += (self.capacity - offset) as u64; // an entry never wraps around
             offset = 0;
         }
-        let (head, bytes) = self.memory[offset..offset + length].split_at_mut(ENTRY_HEADER_BYTES);
-        head[..8].copy_from_slice(&sequence.to_le_bytes());
-        head[8..].copy_from_slice(&(key.len() as u32).to_le_bytes());
+        let (header, bytes) = self.memory[offset..offset + length].split_at_mut(ENTRY_HEADER_BYTES);
+        header[..8].copy_from_slice(&sequence.to_le_bytes());
+        header[8..].copy_from_slice(&(key.len() as u32).to_le_bytes());
         bytes[..key.len()].copy_from_slice(key);
         bytes[key.len()..].copy_from_slice(value);
         let slot = Slot {

@@ -2,7 +2,7 @@
 //! each page, or *pins* a RocksDB snapshot, so that all its pages show the same point in time.
 
 use super::encode::{ScanPageHeader, ScanPageWriter};
-use super::keys::{PREFIX_BYTES, StoredValue, USERS, range_rows};
+use super::keys::{PREFIX_BYTES, StoredValue, USERS_KEY, range_rows};
 use super::read_snapshot::ReadSnapshot;
 use super::users::users_page;
 use super::{Store, StoreError};
@@ -31,24 +31,24 @@ impl Store {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let parsed = parse_scan(request)?;
-        let (snapshot, id) = match parsed.snapshot {
+        let scan_request = parse_scan(request)?;
+        let (snapshot, id) = match scan_request.snapshot {
             UNPINNED => (self.read_snapshot(group).ok_or(StoreError::WrongShard)?, 0),
             PIN => {
                 let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
-            id => match self.cross_shard_snapshot_for_key(id, parsed.first) {
+            id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
             },
         };
-        let page = page(&snapshot, &parsed);
+        let page = read_page(&snapshot, &scan_request);
         let has_more = matches!(page, Ok((_, true)));
         // Release the snapshot after its last page. Also release it if its first page failed,
         // because the client never learns the id.
-        if id != 0 && !has_more && (page.is_ok() || parsed.snapshot == PIN) {
+        if id != 0 && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
             self.scan_snapshots().lock().release(id);
         }
         let (page, has_more) = page?;
@@ -75,53 +75,57 @@ impl Store {
 }
 
 /// Reads one page. Also returns whether more entries follow.
-fn page(
+fn read_page(
     snapshot: &ReadSnapshot,
-    parsed: &ParsedScan<'_>,
+    scan_request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
-    if parsed.system && parsed.first == USERS {
-        return Ok((users_page(snapshot, parsed.keys_only)?, false));
+    if scan_request.system && scan_request.first == USERS_KEY {
+        return Ok((users_page(snapshot, scan_request.keys_only)?, false));
     }
     let descriptor = snapshot.descriptor();
-    if parsed.system != descriptor.key_range.system
-        || !descriptor.key_range.covers(parsed.first, parsed.end)
+    if scan_request.system != descriptor.key_range.system
+        || !descriptor
+            .key_range
+            .covers(scan_request.first, scan_request.end)
     {
         return Err(StoreError::WrongShard);
     }
     let mut page = ScanPageWriter::default();
-    if !parsed.end.is_empty() && parsed.first >= parsed.end {
+    if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
         return Ok((page, false));
     }
     // Keys that a cross-shard transaction has locked may be out of date here. An unpinned scan
     // checks for locks only among the keys of this page. A scan that pins a new snapshot checks the
     // whole range, because all its pages must show one point in time, even if it allows stale
     // reads.
-    let check_unlocked = |first: &[u8], end: &[u8]| match parsed.snapshot {
+    let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
         UNPINNED
             if descriptor
                 .txn_locks
-                .blocks_range(first, end, parsed.required_revision) =>
+                .blocks_range(first, end, scan_request.required_revision) =>
         {
             Err(StoreError::KeyLocked)
         }
-        PIN if descriptor
-            .txn_locks
-            .blocks_range(parsed.first, parsed.end, u64::MAX) =>
+        PIN if descriptor.txn_locks.blocks_range(
+            scan_request.first,
+            scan_request.end,
+            u64::MAX,
+        ) =>
         {
             Err(StoreError::KeyLocked)
         }
         _ => Ok(()),
     };
-    let page_bytes = parsed
+    let page_bytes = scan_request
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
     let mut entries = snapshot.iterator(range_rows(
         descriptor.data_keyspace.id(),
-        parsed.first,
-        parsed.end,
+        scan_request.first,
+        scan_request.end,
     ));
-    if parsed.reverse {
+    if scan_request.reverse {
         entries.seek_to_last()
     } else {
         entries.seek_to_first()
@@ -129,24 +133,28 @@ fn page(
     while let Some((key, row)) = entries.item() {
         if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
             let key = &key[PREFIX_BYTES..];
-            let value = if parsed.keys_only { &[] } else { stored.bytes };
+            let value = if scan_request.keys_only {
+                &[]
+            } else {
+                stored.bytes
+            };
             let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
-            if page.count() == parsed.limit || !fits {
-                match parsed.reverse {
-                    true => check_unlocked(key, parsed.end)?,
-                    false => check_unlocked(parsed.first, key)?,
+            if page.count() == scan_request.limit || !fits {
+                match scan_request.reverse {
+                    true => check_unlocked(key, scan_request.end)?,
+                    false => check_unlocked(scan_request.first, key)?,
                 }
                 return Ok((page, true));
             }
             page.push(key, stored.revision, value);
         }
-        if parsed.reverse {
+        if scan_request.reverse {
             entries.prev()
         } else {
             entries.next()
         }
     }
     entries.status()?;
-    check_unlocked(parsed.first, parsed.end)?;
+    check_unlocked(scan_request.first, scan_request.end)?;
     Ok((page, false))
 }

@@ -18,7 +18,7 @@ use rustc_hash::FxHashMap;
 
 use super::StoreError;
 use super::database::Database;
-use super::keys::{PREFIX_BYTES, SESSION_HEAD, session_prefix};
+use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, session_prefix};
 use super::staged_sessions::StagedSession;
 
 const SESSION_VERSION: u8 = 1;
@@ -94,12 +94,12 @@ impl SessionTable {
     pub(super) fn load(database: &Database, keyspace: u32) -> Result<SessionTable, StoreError> {
         let prefix = session_prefix(keyspace);
         let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound([&prefix[..], &[SESSION_HEAD]].concat());
-        options.set_iterate_upper_bound([&prefix[..], &[SESSION_HEAD + 1]].concat());
-        let mut heads = database.db.raw_iterator_opt(options);
+        options.set_iterate_lower_bound([&prefix[..], &[SESSION_ROW_TAG]].concat());
+        options.set_iterate_upper_bound([&prefix[..], &[SESSION_ROW_TAG + 1]].concat());
+        let mut rows = database.db.raw_iterator_opt(options);
         let mut table = SessionTable::default();
-        heads.seek_to_first();
-        while let Some((key, value)) = heads.item() {
+        rows.seek_to_first();
+        while let Some((key, value)) = rows.item() {
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
                 return Err(StoreError::corrupted("a session row has a malformed key"));
             };
@@ -108,9 +108,9 @@ impl SessionTable {
                 .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
             table.by_last_used.insert(session.last_used, id);
             table.sessions.insert(id, session);
-            heads.next();
+            rows.next();
         }
-        heads.status()?;
+        rows.status()?;
         if table.by_last_used.len() != table.sessions.len() {
             return Err(StoreError::corrupted(
                 "two sessions have the same last-used revision",
@@ -184,20 +184,20 @@ pub(super) fn is_valid_session(value: &[u8]) -> bool {
 }
 
 fn decode_session(value: &[u8]) -> Option<Session> {
-    let (head, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
-    let number = |offset: usize| {
+    let (header, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
+    let u64_at = |offset: usize| {
         u64::from_le_bytes(
-            head[offset..offset + 8]
+            header[offset..offset + 8]
                 .try_into()
                 .expect("the slice has 8 bytes"),
         )
     };
-    let length = u32::from_le_bytes(head[33..37].try_into().expect("the slice has 4 bytes"));
+    let length = u32::from_le_bytes(header[33..37].try_into().expect("the slice has 4 bytes"));
     let session = Session {
-        secret_hash: number(1),
-        sequence: number(9),
-        acknowledged: number(17),
-        last_used: number(25),
+        secret_hash: u64_at(1),
+        sequence: u64_at(9),
+        acknowledged: u64_at(17),
+        last_used: u64_at(25),
         window: window
             .chunks(APPLIED_BATCH_BYTES)
             .map(decode_applied_batch)
@@ -205,7 +205,7 @@ fn decode_session(value: &[u8]) -> Option<Session> {
     };
     let is_consistent = session.window.len() == length as usize
         && session.sequence.checked_sub(session.acknowledged) == Some(u64::from(length));
-    (head[0] == SESSION_VERSION && is_consistent).then_some(session)
+    (header[0] == SESSION_VERSION && is_consistent).then_some(session)
 }
 
 fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {

@@ -34,7 +34,7 @@ impl Store {
             &descriptor.key_range.end,
         );
         let mut options = ReadOptions::default();
-        options.set_snapshot(snapshot.snapshot());
+        options.set_snapshot(snapshot.rocksdb_snapshot());
         options.set_iterate_upper_bound(end);
         options.fill_cache(false);
         let mut rows = snapshot.database().db.raw_iterator_opt(options);

@@ -26,7 +26,7 @@ use super::change_log::change;
 use super::descriptor::RangeDescriptor;
 use super::executor::Executor;
 use super::group_state::GroupState;
-use super::keys::{METADATA, RowRange, data_and_timer_rows, log_base_key, state_key};
+use super::keys::{METADATA_PREFIX, RowRange, data_and_timer_rows, log_base_key, state_key};
 use super::keyspace::Keyspace;
 use super::log_base::LogBase;
 use super::published::PublishedState;
@@ -144,7 +144,7 @@ pub(super) fn put_group_state(
         key_range: KeyRange::clone(&descriptor.key_range),
         applied,
     };
-    batch.put(&METADATA, &state_key(group), &state.encode(), &[]);
+    batch.put(&METADATA_PREFIX, &state_key(group), &state.encode(), &[]);
 }
 
 /// Adds a split child's group state, transaction locks and log base to `batch`.
@@ -161,5 +161,5 @@ pub(super) fn put_split_child(
     );
     let conf = (child.applied.index, child.conf.clone());
     let log_base = LogBase::after(&child.applied, conf).encode();
-    batch.put(&METADATA, &log_base_key(child.group), &log_base, &[]);
+    batch.put(&METADATA_PREFIX, &log_base_key(child.group), &log_base, &[]);
 }

@@ -6,7 +6,7 @@
 use rustc_hash::FxHashMap;
 
 use super::StoreError;
-use super::keys::{session_head_key, session_prefix, session_result_key};
+use super::keys::{session_prefix, session_result_key, session_row_key};
 use super::results::ResultBuilder;
 use super::sessions::{
     AppliedBatch, ResultLocation, Session, SessionTable, encode_session, hash_secret,
@@ -207,7 +207,7 @@ impl StagedSessions {
 
     /// Stages and returns the batch's session. If the session is unknown or the secret is wrong,
     /// changes nothing and returns the rejection.
-    fn session(
+    fn stage_session(
         &mut self,
         table: &SessionTable,
         batch: &BatchView<'_>,
@@ -248,7 +248,7 @@ impl StagedSessions {
         first_revision: u64,
         rejection_status: impl FnOnce() -> Option<u8>,
     ) -> (Admission, u64) {
-        let session = match self.session(table, batch) {
+        let session = match self.stage_session(table, batch) {
             Ok(session) => session,
             Err(admission) => return (admission, 0),
         };
@@ -286,7 +286,7 @@ impl StagedSessions {
     ) {
         let index = self.by_id[&batch.session];
         let session = self.save_and_get_mut(index);
-        let location = if batch.is_plain {
+        let location = if batch.has_implied_results {
             ResultLocation::Implied
         } else if result_builder.results().len() + result_builder.data().len()
             > SESSION_RESULT_BYTES_MAX
@@ -322,18 +322,18 @@ impl StagedSessions {
         mut self,
         table: &mut SessionTable,
         keyspace: u32,
-        out: &mut WriteBatchBuilder,
+        write_batch: &mut WriteBatchBuilder,
     ) {
         let prefix = session_prefix(keyspace);
         self.staged.sort_unstable_by_key(|session| session.id);
-        let mut head = Vec::new();
+        let mut encoded_session = Vec::new();
         for session in &self.staged {
             let committed = table.sessions.get(&session.id);
             if session.evicted && committed.is_some() {
-                out.delete(&prefix, &session_head_key(session.id));
+                write_batch.delete(&prefix, &session_row_key(session.id));
             } else if !session.evicted {
-                encode_session(&mut head, session, committed);
-                out.put(&prefix, &session_head_key(session.id), &head, &[]);
+                encode_session(&mut encoded_session, session, committed);
+                write_batch.put(&prefix, &session_row_key(session.id), &encoded_session, &[]);
             }
         }
         for session in &self.staged {
@@ -346,14 +346,14 @@ impl StagedSessions {
             for sequence in
                 committed.flat_map(|committed| committed.stored_sequences_up_to(discard_up_to))
             {
-                out.delete(&prefix, &session_result_key(session.id, sequence));
+                write_batch.delete(&prefix, &session_result_key(session.id, sequence));
             }
             for (sequence, bytes) in session
                 .results
                 .iter()
                 .filter(|(sequence, _)| *sequence > discard_up_to)
             {
-                out.put(
+                write_batch.put(
                     &prefix,
                     &session_result_key(session.id, *sequence),
                     bytes,

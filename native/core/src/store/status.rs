@@ -31,7 +31,7 @@ impl Store {
     /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
     /// group has no state on this node. Takes a few microseconds.
     pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
-        let descriptor = self.published.lock().state(group)?.descriptor.clone();
+        let descriptor = self.published.lock().progress(group)?.descriptor.clone();
         let key_range = descriptor.key_range.clone();
         let (from, end) = data_rows(descriptor.data_keyspace.id(), &key_range);
         Some((key_range, self.database.table_bytes(&from, &end)))

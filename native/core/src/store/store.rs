@@ -67,7 +67,7 @@ pub struct AppliedPosition {
 pub struct ApplyMode {
     /// If true, a result is encoded for each client's batch of commands. If false, only the results
     /// that client sessions store for retries are encoded.
-    pub results: bool,
+    pub wants_results: bool,
     /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
     /// read. This is for *inline* execution, on a latency-sensitive thread instead of the apply
     /// thread.
@@ -254,11 +254,11 @@ impl Store {
             state.open_batch.undo(savepoint);
             results.truncate(results_start);
             self.apply_states
-                .set_open_bytes(&slot, state.open_batch.bytes());
+                .set_open_bytes(&slot, state.open_batch.memory_bytes());
             return Err(error);
         }
         self.apply_states
-            .set_open_bytes(&slot, state.open_batch.bytes());
+            .set_open_bytes(&slot, state.open_batch.memory_bytes());
         slot.expiry_index
             .lock()
             .on_executed(&state.open_batch.timers.writes()[first_timer..]);
@@ -266,7 +266,7 @@ impl Store {
     }
 
     /// Returns the approximate memory use of the group's open apply batch.
-    pub fn open_bytes(&self, group: u32) -> usize {
+    pub fn open_batch_bytes(&self, group: u32) -> usize {
         self.apply_states.open_bytes(group)
     }
 
@@ -278,7 +278,7 @@ impl Store {
     }
 
     /// Returns the memory use of the open apply batches of all groups except `excluded`.
-    pub fn open_bytes_excluding(&self, excluded: &[u32]) -> usize {
+    pub fn open_batch_bytes_excluding(&self, excluded: &[u32]) -> usize {
         self.apply_states.open_bytes_excluding(excluded)
     }
 
@@ -320,7 +320,7 @@ impl Store {
 
     /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
-        let sessions = self.apply_states.sessions();
+        let sessions = self.apply_states.session_count();
         let snapshot_count =
             self.scan_snapshots.lock().len() + self.cross_shard_snapshots.lock().len();
         status(&self.database, snapshot_count, sessions)

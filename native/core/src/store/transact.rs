@@ -13,7 +13,7 @@ impl Executor<'_> {
     pub(super) fn transact(
         &mut self,
         command: &Command<'_>,
-        parts: &mut Commands<'_>,
+        sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
         let result_offset = self.result_builder.begin_transaction();
@@ -23,15 +23,19 @@ impl Executor<'_> {
         );
         let (mut condition_count, mut failed_count, mut operation_count) = (0, 0, 0);
         let mut outcome = Outcome::DONE;
-        for part in parts.by_ref().take(command.parts as usize) {
-            if part.is_condition() {
+        for sub_command in sub_commands
+            .by_ref()
+            .take(command.sub_command_count as usize)
+        {
+            if sub_command.is_condition() {
                 outcome = self.budget.rejection().unwrap_or(outcome);
                 if outcome.status == OK {
-                    failed_count += u16::from(!self.condition_holds(&part, condition_count)?);
+                    failed_count +=
+                        u16::from(!self.condition_holds(&sub_command, condition_count)?);
                     condition_count += 1;
                 }
             } else if failed_count == 0 && outcome.status == OK {
-                outcome = self.execute_operation(&part, revision)?;
+                outcome = self.execute_operation(&sub_command, revision)?;
                 outcome.number = operation_count;
                 operation_count += 1;
             }
@@ -58,7 +62,7 @@ impl Executor<'_> {
     fn condition_holds(
         &mut self,
         condition: &Command<'_>,
-        position: u16,
+        condition_index: u16,
     ) -> Result<bool, StoreError> {
         let current = self.read_and_charge(condition.key)?;
         let entry = current.entry(&self.open_batch.overlay);
@@ -72,7 +76,8 @@ impl Executor<'_> {
             kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
         };
         if !condition_holds {
-            self.result_builder.push_failed_condition(position, entry);
+            self.result_builder
+                .push_failed_condition(condition_index, entry);
         }
         Ok(condition_holds)
     }

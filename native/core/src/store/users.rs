@@ -9,7 +9,7 @@
 use super::StoreError;
 use super::encode::ScanPageWriter;
 use super::executor::Executor;
-use super::keys::{StoredValue, USERS, session_prefix};
+use super::keys::{StoredValue, USERS_KEY, session_prefix};
 use super::read_snapshot::ReadSnapshot;
 use super::results::Outcome;
 use crate::command::Command;
@@ -25,14 +25,16 @@ impl Executor<'_> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
-        let overlay_position = self.open_batch.users.find(USERS);
+        let overlay_position = self.open_batch.users.find(USERS_KEY);
         let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
-        let current = self.fetch(overlay_position, prefix, USERS)?;
+        let current = self.fetch(overlay_position, prefix, USERS_KEY)?;
         let (current_revision, value) = current.entry(&self.open_batch.users).unwrap_or_default();
         self.budget.charge(value.len());
         let is_expected = current_revision == command.number as u64;
         if is_expected {
-            self.open_batch.users.put(USERS, revision, command.value);
+            self.open_batch
+                .users
+                .put(USERS_KEY, revision, command.value);
         }
         Ok(Outcome::number(is_expected.into()))
     }
@@ -46,11 +48,11 @@ pub(super) fn users_page(
     let mut page = ScanPageWriter::default();
     if let Some(row) = snapshot.get(
         &session_prefix(snapshot.descriptor().session_keyspace.id()),
-        USERS,
+        USERS_KEY,
     )? {
         let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
-        page.push(USERS, stored.revision, value);
+        page.push(USERS_KEY, stored.revision, value);
     }
     Ok(page)
 }

@@ -18,7 +18,7 @@ use super::change_log::{
     CHANGE_HEADER_BYTES, Change, ChangeLogHead, PAGE_BYTES, change, parse_page,
 };
 use super::keys::{
-    CHANGE_LOG_HEAD, PREFIX_BYTES, StoredValue, change_log_page_key, range_rows, session_prefix,
+    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, range_rows, session_prefix,
 };
 use super::{ReadSnapshot, Store, StoreError};
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -40,12 +40,13 @@ impl Store {
         let parsed = parse_changes(request)?;
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
         let prefix = session_prefix(snapshot.descriptor().session_keyspace.id());
-        let head = ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD])?.as_deref())?;
+        let head =
+            ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         if parsed.position < head.floor {
             return Err(StoreError::HistoryLost);
         }
         let mut page = ChangePageBuilder {
-            parsed,
+            request: parsed,
             position: parsed.position,
             next_unsent_key: parsed.next_unsent_key.to_vec(),
             changes: Vec::new(),
@@ -61,7 +62,7 @@ impl Store {
 }
 
 struct ChangePageBuilder<'r> {
-    parsed: ParsedChangeRequest<'r>,
+    request: ParsedChangeRequest<'r>,
     position: u64,
     next_unsent_key: Vec<u8>,
     changes: Vec<u8>,
@@ -74,12 +75,12 @@ impl ChangePageBuilder<'_> {
         let mut last_added_revision = None;
         while self.position < reader.end {
             let next_change = reader.change_at(self.position)?;
-            let scanned_bytes = (self.position - self.parsed.position) as usize;
+            let scanned_bytes = (self.position - self.request.position) as usize;
             let is_over_limit = scanned_bytes >= SCAN_BYTES_MAX || self.is_full();
             let is_same_command =
-                last_added_revision == Some(next_change.revision) && !self.parsed.keys_only;
+                last_added_revision == Some(next_change.revision) && !self.request.keys_only;
             if (is_over_limit && !is_same_command)
-                || self.changes.len() + next_change.bytes() > CHANGES_BYTES_MAX
+                || self.changes.len() + next_change.encoded_len() > CHANGES_BYTES_MAX
             {
                 return Ok(false);
             }
@@ -88,7 +89,7 @@ impl ChangePageBuilder<'_> {
                 self.add(next_change, self.position);
                 last_added_revision = Some(next_change.revision);
             }
-            self.position += next_change.bytes() as u64;
+            self.position += next_change.encoded_len() as u64;
             if is_wanted && next_change.kind == change::SPLIT {
                 return Ok(false);
             }
@@ -103,7 +104,7 @@ impl ChangePageBuilder<'_> {
             next_unsent_key,
             kinds,
             ..
-        } = self.parsed;
+        } = self.request;
         let is_below = |bound: &[u8]| bound.is_empty() || next_change.key < bound;
         if next_change.kind == change::SPLIT {
             return true;
@@ -121,7 +122,7 @@ impl ChangePageBuilder<'_> {
                 end,
                 ..
             },
-        ) = (snapshot.descriptor(), self.parsed);
+        ) = (snapshot.descriptor(), self.request);
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
             return Err(StoreError::HistoryLost);
         }
@@ -163,11 +164,11 @@ impl ChangePageBuilder<'_> {
     }
 
     fn is_full(&self) -> bool {
-        self.changes.len() > self.parsed.page_bytes
+        self.changes.len() > self.request.page_bytes
     }
 
     fn add(&mut self, change: Change<'_>, position: u64) {
-        let value = if self.parsed.keys_only {
+        let value = if self.request.keys_only {
             &[]
         } else {
             change.value
@@ -219,7 +220,7 @@ impl<'v> ChangeLogReader<'v> {
         }
         let mut change_start = reader.load_next_page()?.ok_or(StoreError::HistoryLost)?;
         while change_start < position {
-            change_start += reader.change_at(change_start)?.bytes() as u64;
+            change_start += reader.change_at(change_start)?.encoded_len() as u64;
         }
         (change_start == position)
             .then_some(reader)

@@ -19,10 +19,10 @@ use super::{AppliedPosition, Store, StoreError};
 /// The state that the `Store::writer` lock protects.
 #[derive(Default)]
 pub(super) struct Writer {
-    batch: WriteBatchBuilder,
+    write_batch: WriteBatchBuilder,
     /// The closed, unwritten apply batches whose writes are in `write_batch`. There is at most one
     /// per group.
-    pub(super) closed: Vec<ClosedBatch>,
+    pub(super) closed_batches: Vec<ClosedBatch>,
     /// An empty overlay, kept so that its memory is reused.
     spare_overlay: Overlay,
 }
@@ -63,7 +63,7 @@ impl Store {
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         self.write_closed(writer, no_slowdown)?;
-        writer.batch.clear();
+        writer.write_batch.clear();
         for group in groups {
             self.close_apply_batch(*group, writer);
         }
@@ -97,22 +97,22 @@ impl Store {
                     (descriptor.txn_locks.clone(), descriptor);
                 split_off
             });
-            put_group_state(&mut writer.batch, group, &state.descriptor, applied);
+            put_group_state(&mut writer.write_batch, group, &state.descriptor, applied);
             let (timers, child_change_log) = (
                 std::mem::take(&mut open_batch.timers),
                 open_batch.change_log.for_split_child(),
             );
-            slot.expiry_index.lock().on_batch_closed();
+            slot.expiry_index.lock().on_apply_batch_closed();
             let spare_overlay = std::mem::take(&mut writer.spare_overlay);
             let (next, overlay) = open_batch.close(
                 &mut state.sessions,
                 old_descriptor.session_keyspace.id(),
-                &mut writer.batch,
+                &mut writer.write_batch,
                 spare_overlay,
             );
             state.open_batch = next;
             self.apply_states
-                .set_open_bytes(&slot, state.open_batch.bytes());
+                .set_open_bytes(&slot, state.open_batch.memory_bytes());
             state.closed_index = applied.index;
             let closed = ClosedBatch {
                 group,
@@ -125,21 +125,21 @@ impl Store {
             (old_descriptor, closed, overlay)
         };
         if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
-            put_split_child(&mut writer.batch, descriptor, child);
+            put_split_child(&mut writer.write_batch, descriptor, child);
             closed
                 .child_change_log
-                .close(descriptor.session_keyspace.id(), &mut writer.batch);
+                .close(descriptor.session_keyspace.id(), &mut writer.write_batch);
         }
         closed.descriptor.txn_locks.write_diff(
             &old_descriptor.txn_locks,
             old_descriptor.session_keyspace.id(),
-            &mut writer.batch,
+            &mut writer.write_batch,
         );
         let prefix = data_prefix(old_descriptor.data_keyspace.id());
-        writer.batch.add_overlay(&prefix, &overlay);
+        writer.write_batch.add_overlay(&prefix, &overlay);
         let prefix = timer_prefix(old_descriptor.data_keyspace.id());
-        writer.batch.add_overlay(&prefix, &closed.timers);
-        writer.closed.push(closed);
+        writer.write_batch.add_overlay(&prefix, &closed.timers);
+        writer.closed_batches.push(closed);
         writer.spare_overlay = overlay;
         writer.spare_overlay.clear();
     }
@@ -150,9 +150,9 @@ impl Store {
         writer: &mut Writer,
         no_slowdown: bool,
     ) -> Result<(), StoreError> {
-        if !writer.closed.is_empty() {
-            self.write_batch(&writer.closed, &mut writer.batch, no_slowdown)?;
-            self.publish(std::mem::take(&mut writer.closed));
+        if !writer.closed_batches.is_empty() {
+            self.write_to_rocksdb(&writer.closed_batches, &mut writer.write_batch, no_slowdown)?;
+            self.publish(std::mem::take(&mut writer.closed_batches));
         }
         Ok(())
     }
@@ -171,7 +171,7 @@ impl Store {
     /// Assumes: RocksDB makes a batch visible atomically. The `writer` lock allows one writer at a
     ///          time.
     /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
-    fn write_batch(
+    fn write_to_rocksdb(
         &self,
         closed: &[ClosedBatch],
         batch: &mut WriteBatchBuilder,
@@ -206,7 +206,9 @@ impl Store {
         for closed in &mut closed {
             let slot = self.apply_states.find(closed.group);
             let earliest_due = slot.as_ref().map_or(NEVER, |slot| {
-                slot.expiry_index.lock().on_batch_written(&closed.timers)
+                slot.expiry_index
+                    .lock()
+                    .on_apply_batch_written(&closed.timers)
             });
             if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
             {

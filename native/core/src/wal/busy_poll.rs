@@ -60,13 +60,13 @@ impl BusyPoller {
         let (mut waited, mut preemptions) = (Duration::ZERO, 0);
         while !has_work() && waited < self.max_duration && preemptions < PREEMPTIONS_MAX {
             thread::yield_now();
-            let before = std::mem::replace(&mut waited, idle_since.elapsed());
-            if waited - before > TIME_SLICE {
+            let previously_waited = std::mem::replace(&mut waited, idle_since.elapsed());
+            if waited - previously_waited > TIME_SLICE {
                 self.backoff_waits = BACKOFF_MAX.min(2.0 * self.backoff_waits);
                 self.waits_to_skip = self.backoff_waits as u32;
                 return;
             }
-            preemptions += u8::from(waited - before > PREEMPTION_THRESHOLD);
+            preemptions += u8::from(waited - previously_waited > PREEMPTION_THRESHOLD);
         }
     }
 
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     /// Runs one short wait, and returns true if the poller polled during it.
-    fn polls(poller: &mut BusyPoller) -> bool {
+    fn did_poll(poller: &mut BusyPoller) -> bool {
         let polled = Cell::new(false);
         poller.poll(|| {
             polled.set(true);
@@ -102,17 +102,17 @@ mod tests {
     #[test]
     fn polls_only_while_recent_waits_were_short() {
         let mut poller = BusyPoller::new(Duration::from_secs(3_600));
-        assert!(!polls(&mut poller));
+        assert!(!did_poll(&mut poller));
         for _ in 0..SCORE_MAX {
-            polls(&mut poller);
+            did_poll(&mut poller);
         }
-        assert!(polls(&mut poller));
+        assert!(did_poll(&mut poller));
         poller.max_duration = Duration::from_secs(1);
         for _ in 0..2 {
             poller.idle_since = Instant::now().checked_sub(Duration::from_secs(2));
             poller.on_work();
         }
-        assert!(!polls(&mut poller));
+        assert!(!did_poll(&mut poller));
     }
 
     #[test]

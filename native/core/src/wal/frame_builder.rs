@@ -34,8 +34,8 @@ pub struct Frame {
     /// Total size of the items and records.
     pub body_bytes: usize,
     /// (group, first index, last index) of the records. `None` unless they all belong to one group.
-    pub range: Option<(u32, u64, u64)>,
-    several_groups: bool,
+    pub index_range: Option<(u32, u64, u64)>,
+    has_several_groups: bool,
     hard_states: Vec<(u32, HardState)>,
     /// (group, entry index, encoded configuration).
     confs: Vec<(u32, u64, Arc<[u8]>)>,
@@ -64,15 +64,15 @@ pub fn build(
     state: &State,
     available_bytes: usize,
     reserved_bytes: usize,
-    bytes_max: usize,
+    soft_limit_bytes: usize,
 ) -> NextFrame {
     if state.queue.is_empty() && state.pending_votes.is_empty() {
         return NextFrame::Idle;
     }
-    let urgent_bytes = state.pending_votes.len() * HARD_STATE_BYTES;
-    let Some(body_max) = available_bytes
+    let pending_votes_bytes = state.pending_votes.len() * HARD_STATE_BYTES;
+    let Some(hard_limit_bytes) = available_bytes
         .checked_sub(FRAME_OVERHEAD_BYTES)
-        .filter(|max| urgent_bytes <= *max)
+        .filter(|max| pending_votes_bytes <= *max)
     else {
         return NextFrame::DoesNotFit;
     };
@@ -84,23 +84,26 @@ pub fn build(
         let commit = state.groups[&group].persisted.hard_state.commit;
         frame.set_hard_state(state, group, commit);
     }
-    for queued in &state.queue {
+    for submission in &state.queue {
         // Recovery applies a frame's items before its records, so a base or a removal must not
         // share a frame with records that were submitted earlier.
-        let resets_log = queued.base.is_some() || queued.removed_group.is_some();
+        let resets_log = submission.base.is_some() || submission.removed_group.is_some();
         if resets_log && !frame.record_slices.is_empty() {
             break;
         }
-        frame.partial_records =
-            frame.add_records(queued, body_max.saturating_sub(reserved_bytes), bytes_max);
-        if queued.durable_records + frame.partial_records < queued.records.len()
-            || !frame.add_items(state, queued, body_max)
+        frame.partial_records = frame.add_records(
+            submission,
+            hard_limit_bytes.saturating_sub(reserved_bytes),
+            soft_limit_bytes,
+        );
+        if submission.durable_records + frame.partial_records < submission.records.len()
+            || !frame.add_items(state, submission, hard_limit_bytes)
         {
             break;
         }
         frame.complete_submissions += 1;
         frame.partial_records = 0;
-        if frame.body_bytes >= bytes_max {
+        if frame.body_bytes >= soft_limit_bytes {
             break;
         }
     }
@@ -114,15 +117,20 @@ pub fn build(
 impl Frame {
     /// Adds as many unwritten records of `submission` as fit. Returns their number. The body never
     /// exceeds `hard_limit_bytes`, and only its first record may make it exceed `soft_limit_bytes`.
-    fn add_records(&mut self, queued: &Submission, body_max: usize, bytes_max: usize) -> usize {
-        let unwritten = &queued.records[queued.durable_records..];
+    fn add_records(
+        &mut self,
+        submission: &Submission,
+        hard_limit_bytes: usize,
+        soft_limit_bytes: usize,
+    ) -> usize {
+        let unwritten = &submission.records[submission.durable_records..];
         let mut count = 0;
         for record in unwritten {
             let first = self.record_slices.is_empty() && count == 0;
             let limit_bytes = if first {
-                body_max
+                hard_limit_bytes
             } else {
-                body_max.min(bytes_max)
+                hard_limit_bytes.min(soft_limit_bytes)
             };
             if self.body_bytes + record.length as usize > limit_bytes {
                 break;
@@ -134,31 +142,36 @@ impl Frame {
         if count > 0 {
             let (first, last) = (&unwritten[0], &unwritten[count - 1]);
             let range = first.offset as usize..(last.offset + last.length) as usize;
-            self.record_slices.push((queued.bytes.clone(), range));
+            self.record_slices.push((submission.bytes.clone(), range));
         }
         count
     }
 
     /// Adds the items that are written with the last record of `submission`. Returns false if they
     /// do not fit.
-    fn add_items(&mut self, state: &State, queued: &Submission, body_max: usize) -> bool {
+    fn add_items(
+        &mut self,
+        state: &State,
+        submission: &Submission,
+        hard_limit_bytes: usize,
+    ) -> bool {
         // An upper bound: the frame may already contain some of these hard states.
-        let hard_states_bytes = queued.commits.len() * HARD_STATE_BYTES;
-        let confs_bytes: usize = queued
+        let hard_states_bytes = submission.commits.len() * HARD_STATE_BYTES;
+        let confs_bytes: usize = submission
             .confs
             .iter()
             .map(|(.., conf)| conf_bytes(conf.len()))
             .sum();
-        let reset_bytes = queued.base.map_or(0, |_| BASE_BYTES)
-            + queued.removed_group.map_or(0, |_| REMOVE_GROUP_BYTES);
-        if self.body_bytes + hard_states_bytes + confs_bytes + reset_bytes > body_max {
+        let reset_bytes = submission.base.map_or(0, |_| BASE_BYTES)
+            + submission.removed_group.map_or(0, |_| REMOVE_GROUP_BYTES);
+        if self.body_bytes + hard_states_bytes + confs_bytes + reset_bytes > hard_limit_bytes {
             return false;
         }
         self.body_bytes += confs_bytes + reset_bytes;
-        self.bases.extend(queued.base);
-        self.removed_groups.extend(queued.removed_group);
-        self.confs.extend(queued.confs.iter().cloned());
-        for &(group, commit) in &queued.commits {
+        self.bases.extend(submission.base);
+        self.removed_groups.extend(submission.removed_group);
+        self.confs.extend(submission.confs.iter().cloned());
+        for &(group, commit) in &submission.commits {
             self.set_hard_state(state, group, commit);
         }
         true
@@ -167,7 +180,7 @@ impl Frame {
     /// Sets the group's hard state in this frame, from `commit` and the most recently submitted
     /// term and vote.
     fn set_hard_state(&mut self, state: &State, group: u32, commit: u64) {
-        let HardState { term, vote, .. } = state.groups[&group].submitted;
+        let HardState { term, vote, .. } = state.groups[&group].submitted_hard_state;
         let hard_state = HardState { term, vote, commit };
         match self
             .hard_states
@@ -183,13 +196,13 @@ impl Frame {
     }
 
     fn extend_index_range(&mut self, record: &QueuedRecord) {
-        self.range = match self.range {
-            None if !self.several_groups => Some((record.group, record.index, record.index)),
+        self.index_range = match self.index_range {
+            None if !self.has_several_groups => Some((record.group, record.index, record.index)),
             Some((group, first, last)) if group == record.group => {
                 Some((group, first.min(record.index), last.max(record.index)))
             }
             _ => {
-                self.several_groups = true;
+                self.has_several_groups = true;
                 None
             }
         };
@@ -210,13 +223,13 @@ impl Frame {
         for &QueuedBase {
             group,
             base,
-            keeps_entries: keeps,
+            keeps_entries,
         } in &self.bases
         {
             Item::Base {
                 group,
                 base,
-                keeps_entries: keeps,
+                keeps_entries,
             }
             .encode(&mut self.items);
         }
@@ -230,32 +243,32 @@ impl Frame {
 /// records start at byte `offset` of `segment`.
 pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for _ in 0..frame.complete_submissions {
-        let queued = state
+        let submission = state
             .queue
             .pop_front()
             .expect("the frame's submissions must still be queued");
-        if let Some(base) = &queued.base {
+        if let Some(base) = &submission.base {
             publish_base(state, base);
         }
         publish_records(
             state,
-            &queued,
-            queued.durable_records..queued.records.len(),
+            &submission,
+            submission.durable_records..submission.records.len(),
             segment,
             &mut offset,
         );
-        state.queued_bytes -= queued.bytes.len();
-        state.durable_seq = queued.wal_seq;
+        state.queued_bytes -= submission.bytes.len();
+        state.durable_seq = submission.wal_seq;
     }
     if frame.partial_records > 0 {
-        let mut queued = state
+        let mut submission = state
             .queue
             .pop_front()
             .expect("the frame's submissions must still be queued");
-        let range = queued.durable_records..queued.durable_records + frame.partial_records;
-        publish_records(state, &queued, range.clone(), segment, &mut offset);
-        queued.durable_records = range.end;
-        state.queue.push_front(queued);
+        let range = submission.durable_records..submission.durable_records + frame.partial_records;
+        publish_records(state, &submission, range.clone(), segment, &mut offset);
+        submission.durable_records = range.end;
+        state.queue.push_front(submission);
     }
     for (group, hard_state) in frame.hard_states {
         let group = state
@@ -285,14 +298,14 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     // A group stays in the list if its term or vote changed again while the frame was being
     // written.
     let State {
-        pending_votes: urgent,
+        pending_votes,
         groups,
         ..
     } = state;
-    urgent.retain(|group| {
+    pending_votes.retain(|group| {
         let group = &groups[group];
-        let (new, old) = (group.submitted, group.persisted.hard_state);
-        (new.term, new.vote) != (old.term, old.vote)
+        let (submitted, persisted) = (group.submitted_hard_state, group.persisted.hard_state);
+        (submitted.term, submitted.vote) != (persisted.term, persisted.vote)
     });
     state.durable_votes_seq = frame.votes_seq;
 }
@@ -302,15 +315,15 @@ fn publish_base(
     QueuedBase {
         group,
         base,
-        keeps_entries: keeps,
+        keeps_entries,
     }: &QueuedBase,
 ) {
     let group_log = state
         .groups
         .get_mut(group)
         .expect("the group of a base must exist");
-    group_log.publish_base(base, *keeps);
-    if !keeps {
+    group_log.publish_base(base, *keeps_entries);
+    if !keeps_entries {
         // All earlier entries of the group are obsolete, including those above the base's index.
         for segment in state.segments.values_mut() {
             segment.contents.last_indexes.remove(group);
@@ -320,28 +333,28 @@ fn publish_base(
 
 fn publish_records(
     state: &mut State,
-    queued: &Submission,
+    submission: &Submission,
     range: Range<usize>,
     segment: u64,
     offset: &mut u32,
 ) {
-    let entry = state
+    let segment_entry = state
         .segments
         .get_mut(&segment)
         .expect("the active segment must be registered");
     for position in range {
-        let record = &queued.records[position];
-        entry
+        let record = &submission.records[position];
+        segment_entry
             .contents
             .add(record.group, record.index, record.length);
         let group = state
             .groups
             .get_mut(&record.group)
             .expect("the group of a record must exist");
-        let serial = queued.first_serial + position as u64;
+        let serial = submission.first_serial + position as u64;
         group.set_location(record.index, serial, segment as u32, *offset);
         *offset += record.length;
-        let bytes = &queued.bytes[record.offset as usize..];
+        let bytes = &submission.bytes[record.offset as usize..];
         let header = record::parse_trusted(bytes)
             .expect("submit has validated the record")
             .header();

@@ -26,8 +26,8 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
     let mut locations: Vec<FrameLocation> = Vec::new();
     let mut oldest_segment = 0;
     let mut next_sequence = None;
-    for number in segment_numbers(&names) {
-        let file = segment_path(dir, number);
+    for segment_number in segment_numbers(&names) {
+        let file = segment_path(dir, segment_number);
         let bytes = sys::read_file(fs, &file).map_err(WalError::io("read", &file))?;
         let Ok(header) = SegmentHeader::decode(&bytes) else {
             break;
@@ -37,9 +37,9 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         if next_sequence.is_some_and(|next_sequence| next_sequence < header.first_sequence) {
             break;
         }
-        let mut scan = FrameScanner::new(&bytes, header);
-        let mut start = scan.offset;
-        while let Some(frame) = scan.next_frame() {
+        let mut scanner = FrameScanner::new(&bytes, header);
+        let mut start = scanner.offset;
+        while let Some(frame) = scanner.next_frame() {
             if frame.header.kind == FrameKind::Seal {
                 break;
             }
@@ -48,12 +48,12 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
             }
             locations.push(FrameLocation {
                 file: file.clone(),
-                bytes: start as u64..scan.offset as u64,
+                bytes: start as u64..scanner.offset as u64,
                 header: frame.header,
             });
-            start = scan.offset;
+            start = scanner.offset;
         }
-        next_sequence = Some(scan.sequence);
+        next_sequence = Some(scanner.sequence);
     }
     locations.pop(); // no later frame proves that the last one was durable
     locations.retain(|location| location.header.segment >= oldest_segment);

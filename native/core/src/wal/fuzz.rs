@@ -6,9 +6,9 @@
 
 use std::path::Path;
 
-use super::items::{GroupItem, Item, items};
+use super::items::{CheckpointedGroup, Item, items};
 use super::layout::*;
-use super::rebuild::Rebuild;
+use super::rebuild::Replayer;
 use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
 use super::salvage::SalvageScan;
 use super::scan::FrameScanner;
@@ -43,7 +43,7 @@ pub(crate) const REPAIR_STATE: Decoder =
             .is_some()
     });
 pub(crate) const REPAIR: Decoder =
-    Decoder::new("log-repair", sample_segments, open_and_repair).with_memory(1 << 20);
+    Decoder::new("log-repair", sample_segments, open_and_repair).with_base_allowance(1 << 20);
 
 const SALT: u64 = 7;
 
@@ -53,10 +53,11 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
     let Ok(header) = SegmentHeader::decode(bytes) else {
         return false;
     };
-    let (mut scan, mut rebuild) = (FrameScanner::new(bytes, header), Rebuild::default());
+    let (mut scanner, mut rebuild) = (FrameScanner::new(bytes, header), Replayer::default());
     rebuild.begin_segment(1, Path::new(""));
-    while let Some(frame) = scan.next_frame() {
-        if frame.header.kind == FrameKind::Seal || rebuild.apply(Path::new(""), 0, &frame).is_err()
+    while let Some(frame) = scanner.next_frame() {
+        if frame.header.kind == FrameKind::Seal
+            || rebuild.apply_frame(Path::new(""), 0, &frame).is_err()
         {
             break;
         }
@@ -68,10 +69,10 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
             .is_ok()
         );
     }
-    SalvageScan::new(scan.sequence, [header.salt].into()).scan_segment(
+    SalvageScan::new(scanner.sequence, [header.salt].into()).scan_segment(
         header.segment,
         bytes,
-        scan.offset,
+        scanner.offset,
     );
     let Ok(groups) = rebuild.finish() else {
         return false;
@@ -115,15 +116,15 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
 fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
     fix_leading_checksum(header);
-    let mut previous = get_u32(header, 48);
+    let mut previous_checksum = get_u32(header, 48);
     loop {
         let frame_header = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
-        fix_checksum(frame_header, 68, previous);
+        fix_checksum(frame_header, 68, previous_checksum);
         fix_leading_checksum(frame_header);
         let body = bytes.split_off_mut(..length_at(frame_header, 60)?)?;
         let (items, records) = body.split_at_mut_checked(length_at(frame_header, 64)?)?;
-        let commit = commit_checksum(frame_header, items, repair_record_checksums(records));
-        previous = fix_checksum(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, commit);
+        let checksum = commit_checksum(frame_header, items, repair_record_checksums(records));
+        previous_checksum = fix_checksum(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, checksum);
     }
 }
 
@@ -140,7 +141,7 @@ fn sample_items() -> [Item<'static>; 6] {
         Item::OldestSegment { segment: 1 },
         Item::Group {
             group,
-            item: GroupItem::default(),
+            item: CheckpointedGroup::default(),
         },
         Item::HardState {
             group,

@@ -70,13 +70,13 @@ pub struct GroupLog {
     pub compacted_index: u64,
     pub compacted_term: u64,
     /// Locations of the entries, starting at `compacted_index + 1`.
-    pub(super) entries: VecDeque<Location>,
+    pub(super) locations: VecDeque<Location>,
     /// (first index, term) of each run of retained entries with the same term.
     pub(super) term_runs: VecDeque<(u64, u64)>,
     /// The records of the last `tail.len()` entries, in ascending order of serial number.
     tail: VecDeque<TailEntry>,
     /// The latest accepted hard state.
-    pub submitted: HardState,
+    pub submitted_hard_state: HardState,
     /// The caller no longer needs the entries up to this index, so their segments may be deleted.
     pub released_index: u64,
     pub persisted: DurableState,
@@ -101,7 +101,7 @@ pub struct GroupLog {
 
 impl GroupLog {
     pub fn last_index(&self) -> u64 {
-        self.compacted_index + self.entries.len() as u64
+        self.compacted_index + self.locations.len() as u64
     }
 
     pub fn first_index(&self) -> u64 {
@@ -127,13 +127,15 @@ impl GroupLog {
     /// Returns the location of a retained entry.
     pub fn location(&self, index: u64) -> Option<Location> {
         let position = index.checked_sub(self.first_index())?;
-        self.entries.get(position as usize).copied()
+        self.locations.get(position as usize).copied()
     }
 
     /// Marks the entries up to `index` as no longer needed. Entries that are not durable yet are
     /// never released.
     pub fn release_through(&mut self, index: u64) {
-        let durable_count = self.entries.partition_point(|entry| entry.segment != 0) as u64;
+        let durable_count = self
+            .locations
+            .partition_point(|location| location.segment != 0) as u64;
         self.released_index = self
             .released_index
             .max(index.min(self.compacted_index + durable_count));
@@ -143,7 +145,7 @@ impl GroupLog {
     fn truncate_from(&mut self, index: u64) {
         let dropped = (self.last_index() + 1 - index) as usize;
         self.tail.truncate(self.tail.len().saturating_sub(dropped));
-        self.entries.truncate(self.entries.len() - dropped);
+        self.locations.truncate(self.locations.len() - dropped);
         while self
             .term_runs
             .back()
@@ -163,7 +165,7 @@ impl GroupLog {
         if index <= self.last_index() {
             self.truncate_from(index);
         }
-        self.entries.push_back(location);
+        self.locations.push_back(location);
         if self.term_runs.back().is_none_or(|&(_, last)| last != term) {
             self.term_runs.push_back((index, term));
         }
@@ -199,14 +201,14 @@ impl GroupLog {
         let Some(position) = index.checked_sub(self.first_index()) else {
             return;
         };
-        if let Some(entry) = self.entries.get_mut(position as usize)
-            && entry.segment == 0
-            && entry.offset == serial as u32
+        if let Some(location) = self.locations.get_mut(position as usize)
+            && location.segment == 0
+            && location.offset == serial as u32
         {
-            *entry = Location {
+            *location = Location {
                 segment,
                 offset,
-                length: entry.length,
+                length: location.length,
             };
         }
     }
@@ -220,53 +222,53 @@ impl GroupLog {
     /// Returns the index and location of each *live* entry: one that is durable and not released.
     fn live_entries(&self) -> impl Iterator<Item = (u64, Location)> {
         let released_count = self.released_index.saturating_sub(self.compacted_index);
-        let entries = self.entries.iter().skip(released_count as usize).copied();
+        let locations = self.locations.iter().skip(released_count as usize).copied();
         (self.compacted_index + released_count + 1..)
-            .zip(entries)
-            .take_while(|(_, entry)| entry.segment != 0)
+            .zip(locations)
+            .take_while(|(_, location)| location.segment != 0)
     }
 
     pub fn live_bytes(&self) -> u64 {
         self.live_entries()
-            .map(|(_, entry)| u64::from(entry.length))
+            .map(|(_, location)| u64::from(location.length))
             .sum()
     }
 
     /// Returns the live entries that are stored in `segment`.
     pub fn live_entries_in(&self, segment: u32) -> impl Iterator<Item = (u64, Location)> {
         self.live_entries()
-            .filter(move |(_, entry)| entry.segment == segment)
+            .filter(move |(_, location)| location.segment == segment)
     }
 
     /// Updates the location of a rewritten entry, unless the entry has since been overwritten.
     pub fn relocate(&mut self, index: u64, from: Location, to: Location) {
         let position = index.checked_sub(self.first_index());
-        let entry = position.and_then(|position| self.entries.get_mut(position as usize));
-        if let Some(entry) = entry.filter(|entry| **entry == from) {
-            *entry = to;
+        let location = position.and_then(|position| self.locations.get_mut(position as usize));
+        if let Some(location) = location.filter(|location| **location == from) {
+            *location = to;
         }
     }
 
     /// Extends the log backward with `rewritten`, so that it starts after (`index`, `term`).
     /// Returns false if `rewritten` does not cover the whole gap.
-    pub fn prepend(&mut self, index: u64, term: u64, entries: &RewrittenEntries) -> bool {
+    pub fn prepend(&mut self, index: u64, term: u64, rewritten: &RewrittenEntries) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
-        if entries.range(missing.clone()).count() as u64 != end - index {
+        if rewritten.range(missing.clone()).count() as u64 != end - index {
             return false;
         }
-        let (existing_entries, term_runs) = (
-            std::mem::take(&mut self.entries),
+        let (existing_locations, term_runs) = (
+            std::mem::take(&mut self.locations),
             std::mem::take(&mut self.term_runs),
         );
         self.reset_to(index, term);
-        for (index, (term, location)) in entries.range(missing) {
+        for (index, (term, location)) in rewritten.range(missing) {
             self.push(*index, *term, *location);
         }
         let last_term = self.term_runs.back().map(|(_, term)| *term);
         let continues_run = term_runs
             .front()
             .is_some_and(|(_, term)| last_term == Some(*term));
-        self.entries.extend(existing_entries);
+        self.locations.extend(existing_locations);
         self.term_runs
             .extend(term_runs.into_iter().skip(continues_run.into()));
         true
@@ -279,9 +281,9 @@ impl GroupLog {
         }
         self.compacted_term = self.term_at(index).expect("the compacted entry must exist");
         let dropped = (index - self.compacted_index) as usize;
-        let disk_only_count = self.entries.len() - self.tail.len();
+        let disk_only_count = self.locations.len() - self.tail.len();
         self.tail.drain(..dropped.saturating_sub(disk_only_count));
-        self.entries.drain(..dropped);
+        self.locations.drain(..dropped);
         self.compacted_index = index;
         while self
             .term_runs
@@ -291,7 +293,7 @@ impl GroupLog {
             self.term_runs.pop_front();
         }
         match self.term_runs.front_mut() {
-            Some(run) if !self.entries.is_empty() => run.0 = run.0.max(index + 1),
+            Some(run) if !self.locations.is_empty() => run.0 = run.0.max(index + 1),
             _ => self.term_runs.clear(),
         }
     }
@@ -304,7 +306,7 @@ impl GroupLog {
         }
         self.pending_bases += 1;
         self.base_index = base.index;
-        self.submitted.commit = self.submitted.commit.max(base.index);
+        self.submitted_hard_state.commit = self.submitted_hard_state.commit.max(base.index);
     }
 
     /// Applies a base to the persisted state once it is durable.
@@ -319,15 +321,15 @@ impl GroupLog {
     pub fn compaction_point(&self, discarded_index: Option<u64>) -> (u64, u64) {
         let index =
             discarded_index.filter(|discarded_index| *discarded_index > self.persisted.compacted.0);
-        let entry = index.map(|index| (index, self.term_at(index)));
-        entry.map_or(self.persisted.compacted, |(index, term)| {
+        let index_and_term = index.map(|index| (index, self.term_at(index)));
+        index_and_term.map_or(self.persisted.compacted, |(index, term)| {
             (index, term.expect("the compacted entry must exist"))
         })
     }
 
     /// Discards all entries and makes the log start after (`index`, `term`).
     pub fn reset_to(&mut self, index: u64, term: u64) {
-        self.entries.clear();
+        self.locations.clear();
         self.term_runs.clear();
         self.tail.clear();
         (self.compacted_index, self.compacted_term) = (index, term);

@@ -20,7 +20,7 @@
 //! The frame's checksum is verified before its items are decoded, so a malformed item indicates a
 //! newer format or a bug.
 
-use super::layout::{COUNT_MAX, get_u32, get_u64, put_u32, put_u64};
+use super::layout::{COUNTER_MAX, get_u32, get_u64, put_u32, put_u64};
 use super::types::{Base, HardState};
 
 const HARD_STATE: u8 = 1;
@@ -43,7 +43,7 @@ pub const fn conf_bytes(length: usize) -> usize {
 
 /// The state of one group in a checkpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupItem {
+pub struct CheckpointedGroup {
     pub hard_state: HardState,
     pub compacted_index: u64,
     pub compacted_term: u64,
@@ -69,7 +69,7 @@ pub enum Item<'a> {
     /// One group's part of a checkpoint.
     Group {
         group: u32,
-        item: GroupItem,
+        item: CheckpointedGroup,
     },
     /// Part of a checkpoint: the segment files before this one are obsolete.
     OldestSegment {
@@ -164,7 +164,7 @@ impl Item<'_> {
             }
             GROUP => {
                 let bytes = bytes.get(..GROUP_BYTES)?;
-                let item = GroupItem {
+                let item = CheckpointedGroup {
                     hard_state: get_hard_state(bytes),
                     compacted_index: get_u64(bytes, 32),
                     compacted_term: get_u64(bytes, 40),
@@ -173,7 +173,7 @@ impl Item<'_> {
                     last_time: get_u64(bytes, 64),
                     next_revision: get_u64(bytes, 72),
                 };
-                let is_valid = item.compacted_index.max(item.last_index) <= COUNT_MAX;
+                let is_valid = item.compacted_index.max(item.last_index) <= COUNTER_MAX;
                 is_valid.then_some((Item::Group { group, item }, bytes.len()))
             }
             OLDEST_SEGMENT => Some((
@@ -192,7 +192,7 @@ impl Item<'_> {
                     next_revision: get_u64(bytes, 32),
                 };
                 let keeps_entries = get_u32(bytes, 40) != 0;
-                (base.index <= COUNT_MAX).then_some((
+                (base.index <= COUNTER_MAX).then_some((
                     Item::Base {
                         group,
                         base,

@@ -23,7 +23,7 @@ pub const FRAME_TRAILER_BYTES: usize = 8;
 pub const FRAME_OVERHEAD_BYTES: usize = FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
 
 /// Upper bound for decoded sequence numbers and indexes, so that incrementing them cannot overflow.
-pub(super) const COUNT_MAX: u64 = u64::MAX / 2;
+pub(super) const COUNTER_MAX: u64 = u64::MAX / 2;
 
 const SEGMENT_MAGIC: u32 = u32::from_le_bytes(*b"eSEG");
 const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"eFRM");
@@ -190,7 +190,7 @@ impl FrameHeader {
         };
         let is_valid = header.items_bytes <= header.body_bytes
             && header.body_bytes.is_multiple_of(8)
-            && header.sequence.max(header.synced_sequence) <= COUNT_MAX;
+            && header.sequence.max(header.synced_sequence) <= COUNTER_MAX;
         let supported_versions = FORMAT_VERSION_OLDEST..=FORMAT_VERSION;
         (is_valid && supported_versions.contains(&u32::from(bytes[73]))).then_some(header)
     }
@@ -202,9 +202,9 @@ impl FrameHeader {
 }
 
 /// Encodes the last 8 bytes of a frame.
-pub fn encode_trailer(commit: u32) -> [u8; FRAME_TRAILER_BYTES] {
+pub fn encode_trailer(checksum: u32) -> [u8; FRAME_TRAILER_BYTES] {
     let mut bytes = [0; FRAME_TRAILER_BYTES];
-    put_u32(&mut bytes, 0, commit);
+    put_u32(&mut bytes, 0, checksum);
     put_u32(&mut bytes, 4, END_MAGIC);
     bytes
 }
@@ -214,10 +214,14 @@ pub fn encode_trailer(commit: u32) -> [u8; FRAME_TRAILER_BYTES] {
 ///
 /// Each record's own checksum covers the record's bytes. It was computed or verified before the
 /// record was submitted, so the payload does not have to be read again.
-pub fn commit_checksum(header: &[u8], items: &[u8], records: impl Iterator<Item = u32>) -> u32 {
-    let commit = crc32c::crc32c_append(crc32c::crc32c(header), items);
-    records.fold(commit, |commit, record| {
-        crc32c::crc32c_append(commit, &record.to_le_bytes())
+pub fn commit_checksum(
+    header: &[u8],
+    items: &[u8],
+    record_checksums: impl Iterator<Item = u32>,
+) -> u32 {
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(header), items);
+    record_checksums.fold(checksum, |checksum, record_checksum| {
+        crc32c::crc32c_append(checksum, &record_checksum.to_le_bytes())
     })
 }
 
@@ -240,10 +244,10 @@ pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Verifie
         is_valid = record.is_ok();
         Some(record.ok()?.checksum())
     });
-    let commit = commit_checksum(header_bytes, items, checksums);
-    is_valid &= get_u32(trailer, 0) == commit && get_u32(trailer, 4) == END_MAGIC;
+    let checksum = commit_checksum(header_bytes, items, checksums);
+    is_valid &= get_u32(trailer, 0) == checksum && get_u32(trailer, 4) == END_MAGIC;
     is_valid.then_some(VerifiedFrame {
-        checksum: commit,
+        checksum,
         items,
         records,
     })

@@ -75,7 +75,7 @@ pub use types::{
 
 use crate::sys::FileSystem;
 use shared::Shared;
-use state::Closing;
+use state::ShutdownMode;
 use writer::StepOutcome;
 
 /// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
@@ -213,10 +213,10 @@ impl Wal {
     /// Allows the WAL to discard a group's entries up to `index`, which must all be applied. A
     /// segment is deleted once no group needs it and a durable checkpoint records that. Until then
     /// its entries remain readable.
-    pub fn compact(&self, group_id: u32, index: u64) {
+    pub fn compact(&self, group: u32, index: u64) {
         let mut state = self.shared.state.lock();
-        if let Some(group_id) = state.groups.get_mut(&group_id) {
-            group_id.release_through(index);
+        if let Some(group) = state.groups.get_mut(&group) {
+            group.release_through(index);
             state.release_requested = true;
             self.shared.wake_writer.notify_one();
         }
@@ -329,12 +329,12 @@ impl Wal {
     }
 
     /// Returns the durable state of a group, or `None` if the group does not exist.
-    pub fn durable_group(&self, group_id: u32) -> Option<DurableGroup> {
+    pub fn durable_group(&self, group: u32) -> Option<DurableGroup> {
         let state = self.shared.state.lock();
         state
             .groups
-            .get(&group_id)
-            .map(|group_id| group_id.durable_summary())
+            .get(&group)
+            .map(|group| group.durable_summary())
     }
 
     /// Returns the range of a group's readable entries, or `None` if the group does not exist.
@@ -361,7 +361,7 @@ impl Wal {
             .state
             .lock()
             .closing
-            .get_or_insert(Closing::Drain);
+            .get_or_insert(ShutdownMode::Drain);
         if self.shared.options.threads {
             self.join_threads();
         } else {
@@ -399,7 +399,7 @@ impl Wal {
 
 impl Drop for Wal {
     fn drop(&mut self) {
-        self.shared.state.lock().closing = Some(Closing::Abandon);
+        self.shared.state.lock().closing = Some(ShutdownMode::Abandon);
         self.join_threads();
     }
 }

@@ -33,18 +33,18 @@ pub fn open(
 ) -> Result<Shared, WalError> {
     options.validate()?;
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
-    let list = || fs.list(dir).map_err(WalError::io("list", dir));
-    let list_segments = || Ok(segment_numbers(&list()?));
-    let repair = (&options.repair_groups[..], options.salt);
+    let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
+    let list_segments = || Ok(segment_numbers(&list_files()?));
+    let repair_options = (&options.repair_groups[..], options.salt);
     let (Recovered { mut state, writer }, repair_state) =
-        repair::open(&*fs, dir, list_segments, repair)?;
-    state.conf_items_bytes = state.sum_conf_item_bytes();
-    let names = list()?;
-    remove_obsolete_files(&*fs, dir, &names, &state)?;
+        repair::open(&*fs, dir, list_segments, repair_options)?;
+    state.total_conf_item_bytes = state.sum_conf_item_bytes();
+    let file_names = list_files()?;
+    remove_obsolete_files(&*fs, dir, &file_names, &state)?;
     // Do not reuse a spare that is much larger than the WAL currently needs.
     let next_segment_bytes = state.next_segment_bytes(&options);
     let accepted_sizes = next_segment_bytes..=(2 * next_segment_bytes).min(options.segment_bytes);
-    let (spares, last_spare_number) = adopt_spares(&*fs, dir, &names, &accepted_sizes)?;
+    let (spares, last_spare_number) = adopt_spares(&*fs, dir, &file_names, &accepted_sizes)?;
     state.spares = spares;
     let shared = Shared {
         fs,
@@ -70,12 +70,12 @@ pub fn open(
 fn remove_obsolete_files(
     fs: &dyn FileSystem,
     dir: &Path,
-    names: &[String],
+    file_names: &[String],
     state: &State,
 ) -> Result<(), WalError> {
-    let oldest = state.segments.keys().next().copied().unwrap_or(0);
-    for name in names {
-        let is_obsolete = file_number(name, ".log").is_some_and(|number| number < oldest);
+    let oldest_segment = state.segments.keys().next().copied().unwrap_or(0);
+    for name in file_names {
+        let is_obsolete = file_number(name, ".log").is_some_and(|number| number < oldest_segment);
         if is_obsolete || file_number(name, ".tmp").is_some() {
             let path = dir.join(name);
             fs.remove(&path).map_err(WalError::io("remove", &path))?;
@@ -89,13 +89,16 @@ fn remove_obsolete_files(
 fn adopt_spares(
     fs: &dyn FileSystem,
     dir: &Path,
-    names: &[String],
+    file_names: &[String],
     accepted_sizes: &RangeInclusive<u64>,
 ) -> Result<(Vec<Spare>, u64), WalError> {
     let mut adopted = Vec::new();
-    let mut highest = 0;
-    for number in names.iter().filter_map(|name| file_number(name, ".spare")) {
-        highest = highest.max(number);
+    let mut highest_number = 0;
+    for number in file_names
+        .iter()
+        .filter_map(|name| file_number(name, ".spare"))
+    {
+        highest_number = highest_number.max(number);
         let path = spare_path(dir, number);
         let file = fs
             .open(&path, OpenMode::Write)
@@ -108,7 +111,7 @@ fn adopt_spares(
             fs.remove(&path).map_err(WalError::io("remove", &path))?;
         }
     }
-    Ok((adopted, highest))
+    Ok((adopted, highest_number))
 }
 
 /// Prepares a spare if there is none, and starts a new segment in it. Succeeds without starting one

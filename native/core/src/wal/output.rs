@@ -81,11 +81,11 @@ impl SegmentOutput {
         // The write starts inside the last page of the previous write. Move that page to the front,
         // so that its bytes before `offset` are written again unchanged.
         if prefix_bytes > 0 {
-            let last = direct_buffer
+            let last_page = direct_buffer
                 .used_pages
                 .checked_sub(1)
                 .expect("writes must be contiguous");
-            direct_buffer.pages.swap(0, last);
+            direct_buffer.pages.swap(0, last_page);
         }
         direct_buffer.used_pages = end.div_ceil(PAGE_BYTES) - offset / PAGE_BYTES;
         if direct_buffer.pages.len() < direct_buffer.used_pages {

@@ -121,7 +121,7 @@ impl Preallocator {
         for spare in large_spares.drain(..) {
             remove_if_exists(shared, &spare.path)?;
         }
-        self.abandon(shared)?;
+        self.discard_partial(shared)?;
         self.shrinker.keep_newest(0);
         if shared.state.lock().spares.is_empty() {
             self.prepare_small(shared)?;
@@ -188,7 +188,7 @@ impl Preallocator {
                 self.partial = Some(partial);
                 Ok(())
             }
-            false => self.finish(shared, partial),
+            false => self.finish_spare(shared, partial),
         });
         match result {
             Err(error) if error.is_resource_exhausted() => {
@@ -233,7 +233,7 @@ impl Preallocator {
         {
             prepared = prepared.and_then(PartialSpare::zero_next_chunk);
         }
-        let result = prepared.and_then(|partial| self.finish(shared, partial));
+        let result = prepared.and_then(|partial| self.finish_spare(shared, partial));
         shared.state.lock().disk_full = true; // the disk still has no space for a normal segment
         match result {
             Err(error) if error.is_resource_exhausted() => {
@@ -270,7 +270,7 @@ impl Preallocator {
     }
 
     /// Durably renames a fully zeroed file to a spare, and hands it to the writer.
-    fn finish(&mut self, shared: &Shared, partial: PartialSpare) -> Result<(), WalError> {
+    fn finish_spare(&mut self, shared: &Shared, partial: PartialSpare) -> Result<(), WalError> {
         let PartialSpare {
             path: temporary,
             file,
@@ -305,7 +305,7 @@ impl Preallocator {
     }
 
     /// Deletes the spare that is being prepared, if any.
-    pub fn abandon(&mut self, shared: &Shared) -> Result<(), WalError> {
+    pub fn discard_partial(&mut self, shared: &Shared) -> Result<(), WalError> {
         match self.partial.take() {
             Some(partial) => remove_if_exists(shared, &partial.path),
             None => Ok(()),
@@ -339,12 +339,12 @@ impl PartialSpare {
     /// Writes and syncs the next chunk of zeros.
     fn zero_next_chunk(mut self) -> Result<PartialSpare, WalError> {
         debug_assert!(self.zeroed_bytes < self.bytes);
-        let zeroed_bytes = vec![0; IO_CHUNK_BYTES.min(self.bytes - self.zeroed_bytes) as usize];
-        let mut slices = [IoSlice::new(&zeroed_bytes)];
+        let zeros = vec![0; IO_CHUNK_BYTES.min(self.bytes - self.zeroed_bytes) as usize];
+        let mut slices = [IoSlice::new(&zeros)];
         sys::write_all_at(&*self.file, self.zeroed_bytes, &mut slices)
             .map_err(WalError::io("write", &self.path))?;
         self.file.sync().map_err(WalError::io("sync", &self.path))?;
-        self.zeroed_bytes += zeroed_bytes.len() as u64;
+        self.zeroed_bytes += zeros.len() as u64;
         Ok(self)
     }
 }

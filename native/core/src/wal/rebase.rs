@@ -94,7 +94,7 @@ fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError>
         return reject("the base is below the compacted index");
     }
     let keeps_entries = group.term_at(base.index) == Some(base.term);
-    if !keeps_entries && base.index <= compacted_index.max(group.submitted.commit) {
+    if !keeps_entries && base.index <= compacted_index.max(group.submitted_hard_state.commit) {
         return reject("the base conflicts with a committed entry");
     }
     Ok(keeps_entries)
@@ -102,9 +102,9 @@ fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError>
 
 /// Returns the index of the group's most recently submitted configuration.
 fn latest_conf_index(state: &State, group_id: u32) -> Option<u64> {
-    let queued = state.queue.iter().rev();
-    let mut queued = queued.flat_map(|queued| queued.confs.iter().rev());
-    let latest_queued = queued.find(|(group, ..)| *group == group_id);
+    let pending = state.queue.iter().rev();
+    let mut pending = pending.flat_map(|pending| pending.confs.iter().rev());
+    let latest_queued = pending.find(|(group, ..)| *group == group_id);
     let persisted_index = || Some(state.groups.get(&group_id)?.persisted.conf.as_ref()?.0);
     latest_queued
         .map(|(_, index, _)| *index)

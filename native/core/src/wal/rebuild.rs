@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::WalError;
 use super::group::{GroupLog, Location, RewrittenEntries};
-use super::items::{self, GroupItem, Item, items};
+use super::items::{self, CheckpointedGroup, Item, items};
 use super::layout::{FrameHeader, FrameKind, SegmentHeader};
 use super::repair_state::{GroupRepairState, RepairState};
 use super::scan::{FrameScanner, ScannedFrame};
@@ -21,14 +21,14 @@ use crate::record;
 
 /// The state of a replay in progress.
 #[derive(Default)]
-pub struct Rebuild {
+pub struct Replayer {
     groups: BTreeMap<u32, GroupLog>,
     /// (index, term) of each group's last compacted entry, from the latest checkpoint or base.
     compacted: BTreeMap<u32, (u64, u64)>,
     /// Each group's rewritten entries that precede the start of its replayed log. `finish` prepends
     /// them.
     rewritten: BTreeMap<u32, RewrittenEntries>,
-    segment: u64,
+    segment_number: u64,
     /// A summary of the records in each segment, by segment number.
     contents: BTreeMap<u64, SegmentContents>,
     /// The sequence number and previous checksum that the next segment's header must have. `None`
@@ -48,9 +48,9 @@ pub fn oldest_segment_in(checkpoint: &[u8]) -> Option<u64> {
     })
 }
 
-impl Rebuild {
+impl Replayer {
     pub fn begin_segment(&mut self, segment: u64, path: &Path) {
-        self.segment = segment;
+        self.segment_number = segment;
         self.path = path.to_path_buf();
     }
 
@@ -70,8 +70,8 @@ impl Rebuild {
         }
     }
 
-    pub fn end_segment(&mut self, scan: &FrameScanner<'_>) {
-        self.expected_start = Some((scan.sequence, scan.previous_checksum));
+    pub fn end_segment(&mut self, scanner: &FrameScanner<'_>) {
+        self.expected_start = Some((scanner.sequence, scanner.previous_checksum));
     }
 
     pub fn take_contents(&mut self, segment: u64) -> SegmentContents {
@@ -80,7 +80,7 @@ impl Rebuild {
 
     /// Applies a frame's items and then its records. `path` and `offset` locate the frame in
     /// errors.
-    pub fn apply(
+    pub fn apply_frame(
         &mut self,
         path: &Path,
         offset: u64,
@@ -106,10 +106,12 @@ impl Rebuild {
                     group.conf_item_bytes =
                         group.conf_item_bytes.max(items::conf_bytes(conf.len()));
                     group.persisted.conf = Some((index, conf.into()));
-                    group.conf_records.retain(|(record, _)| *record > index);
+                    group
+                        .conf_records
+                        .retain(|(record_index, _)| *record_index > index);
                 }
                 Item::Group { group, item } => {
-                    if !self.apply_group(group, &item) {
+                    if !self.apply_checkpointed_group(group, &item) {
                         return Err(self.corruption_error(
                             path,
                             offset,
@@ -132,7 +134,7 @@ impl Rebuild {
             let view = view.map_err(|_| malformed(self))?;
             let header = view.header();
             let location = Location {
-                segment: self.segment as u32,
+                segment: self.segment_number as u32,
                 offset: record_offset,
                 length: view.bytes().len() as u32,
             };
@@ -149,7 +151,7 @@ impl Rebuild {
                     "entries are missing before this frame",
                 ));
             }
-            let contents = self.contents.entry(self.segment).or_default();
+            let contents = self.contents.entry(self.segment_number).or_default();
             contents.add(header.group, header.index, location.length);
             record_offset += location.length;
         }
@@ -168,7 +170,7 @@ impl Rebuild {
 
     /// Applies a group's checkpoint item. The first checkpoint initializes the group. A later one
     /// must match the replayed state; returns false if it does not.
-    fn apply_group(&mut self, group_id: u32, item: &GroupItem) -> bool {
+    fn apply_checkpointed_group(&mut self, group_id: u32, item: &CheckpointedGroup) -> bool {
         self.compacted
             .insert(group_id, (item.compacted_index, item.compacted_term));
         let group = self.groups.entry(group_id).or_default();
@@ -367,10 +369,10 @@ impl Rebuild {
             group.compact(index);
             group.compacted_term = term;
             group.persisted.compacted = (index, term);
-            let last = group.last_index();
+            let last_index = group.last_index();
             let hard_state = &mut group.persisted.hard_state;
-            hard_state.commit = hard_state.commit.min(last);
-            group.submitted = *hard_state;
+            hard_state.commit = hard_state.commit.min(last_index);
+            group.submitted_hard_state = *hard_state;
             group.released_index = index;
         }
         Ok(groups)

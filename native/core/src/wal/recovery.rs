@@ -29,7 +29,7 @@ use std::sync::atomic::AtomicU64;
 use super::WalError;
 use super::layout::{FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError};
 use super::output::SegmentOutput;
-use super::rebuild::Rebuild;
+use super::rebuild::Replayer;
 use super::repair_state::RepairState;
 use super::scan::FrameScanner;
 use super::shared::segment_path;
@@ -61,10 +61,10 @@ pub fn recover(
     segment_numbers: &[u64],
     repair_state: Option<&RepairState>,
 ) -> Result<Recovered, WalError> {
-    let mut rebuild = Rebuild::default();
+    let mut replayer = Replayer::default();
     let Some(&last_segment) = segment_numbers.last() else {
         let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
-            rebuild.apply_salvaged_bases(repair_state)
+            replayer.apply_salvaged_bases(repair_state)
         });
         let writer = Writer {
             active: None,
@@ -74,52 +74,58 @@ pub fn recover(
             needs_mark: false,
             is_exhausted: false,
             rewrite: RewriteState::Inactive,
-            last_rewrite_marker: 0,
+            last_progress_marker: 0,
         };
         return Ok(Recovered {
             state: State {
-                groups: rebuild.finish()?,
+                groups: replayer.finish()?,
                 repair_items,
                 ..State::default()
             },
             writer,
         });
     };
-    let newest = open_segment(fs, dir, last_segment, &rebuild)?;
+    let newest = open_segment(fs, dir, last_segment, &replayer)?;
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     let repair_state =
         repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
     let mut newest_content = read_segment(&newest)?;
     let oldest = match repair_state {
         Some(repair_state) => repair_state.intact.first_segment,
-        None => oldest_needed_segment(&newest, &newest_content, &rebuild)?,
+        None => oldest_needed_segment(&newest, &newest_content, &replayer)?,
     };
     let mut segment_files = Vec::new();
     for number in oldest..last_segment {
-        segment_files.push(open_segment(fs, dir, number, &rebuild)?);
+        segment_files.push(open_segment(fs, dir, number, &replayer)?);
     }
     segment_files.push(newest);
     let mut segments = BTreeMap::new();
     // The (offset, sequence number, previous checksum) after the last recovered frame.
-    let mut end = None;
+    let mut end_position = None;
     for (position, segment_file) in segment_files.iter().enumerate() {
-        let next = segment_files.get(position + 1).map(|next| &next.header);
-        let bytes = match next {
+        let next_header = segment_files
+            .get(position + 1)
+            .map(|next_header| &next_header.header);
+        let bytes = match next_header {
             Some(_) => read_segment(segment_file)?,
             None => std::mem::take(&mut newest_content),
         };
-        rebuild.begin_segment(segment_file.number, &segment_file.path);
-        let scan_end = match (next, repair_state) {
-            (Some(next), _) => ScanEnd::BeforeSequence(next.first_sequence),
+        replayer.begin_segment(segment_file.number, &segment_file.path);
+        let scan_end = match (next_header, repair_state) {
+            (Some(next_header), _) => ScanEnd::BeforeSequence(next_header.first_sequence),
             (None, Some(repair_state)) => {
                 ScanEnd::BeforeSequence(repair_state.intact.next_sequence)
             }
             (None, None) => ScanEnd::LastFrame,
         };
-        let scan = read_frames(segment_file, &bytes, scan_end, &mut rebuild)?;
-        if next.is_none() {
-            end = Some((scan.offset, scan.sequence, scan.previous_checksum));
-            resync_last_frame(segment_file, &bytes, scan.last_frame_offset..scan.offset)?;
+        let scanner = read_frames(segment_file, &bytes, scan_end, &mut replayer)?;
+        if next_header.is_none() {
+            end_position = Some((scanner.offset, scanner.sequence, scanner.previous_checksum));
+            resync_last_frame(
+                segment_file,
+                &bytes,
+                scanner.last_frame_offset..scanner.offset,
+            )?;
         }
         let segment = Arc::new(Segment {
             number: segment_file.number,
@@ -136,13 +142,14 @@ pub fn recover(
         );
     }
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
-        rebuild.apply_salvaged_bases(repair_state)
+        replayer.apply_salvaged_bases(repair_state)
     });
-    for (number, entry) in &mut segments {
-        entry.contents = rebuild.take_contents(*number);
+    for (number, segment_entry) in &mut segments {
+        segment_entry.contents = replayer.take_contents(*number);
     }
-    let (offset, sequence, previous_checksum) = end.expect("at least one segment was read");
-    let groups = rebuild.finish()?;
+    let (offset, sequence, previous_checksum) =
+        end_position.expect("at least one segment was read");
+    let groups = replayer.finish()?;
     let newest = segment_files.pop().expect("at least one segment was read");
     let newest_bytes = newest.bytes;
     let active = ActiveSegment {
@@ -161,7 +168,7 @@ pub fn recover(
         needs_mark: false,
         is_exhausted: false,
         rewrite: RewriteState::Inactive,
-        last_rewrite_marker: 0,
+        last_progress_marker: 0,
     };
     Ok(Recovered {
         state: State {
@@ -188,11 +195,11 @@ pub fn recover(
 fn resync_last_frame(
     segment_file: &SegmentFile,
     bytes: &[u8],
-    frame: std::ops::Range<usize>,
+    frame_range: std::ops::Range<usize>,
 ) -> Result<(), WalError> {
     let path = &segment_file.path;
-    let mut slices = [IoSlice::new(&bytes[frame.clone()])];
-    let result = sys::write_all_at(&*segment_file.file, frame.start as u64, &mut slices);
+    let mut slices = [IoSlice::new(&bytes[frame_range.clone()])];
+    let result = sys::write_all_at(&*segment_file.file, frame_range.start as u64, &mut slices);
     result.map_err(WalError::io("write", path))?;
     segment_file.file.sync().map_err(WalError::io("sync", path))
 }
@@ -201,20 +208,20 @@ fn open_segment(
     fs: &dyn FileSystem,
     dir: &Path,
     number: u64,
-    rebuild: &Rebuild,
+    replayer: &Replayer,
 ) -> Result<SegmentFile, WalError> {
     let path = segment_path(dir, number);
     let file = match fs.open(&path, OpenMode::Write) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(rebuild.corruption_error(&path, 0, "the segment is missing"));
+            return Err(replayer.corruption_error(&path, 0, "the segment is missing"));
         }
         Err(error) => return Err(WalError::io("open", &path)(error)),
     };
     let bytes = file.len().map_err(WalError::io("measure", &path))?;
     let mut header = [0; SEGMENT_HEADER_BYTES];
     if bytes < header.len() as u64 {
-        return Err(rebuild.corruption_error(&path, bytes, "the segment is truncated"));
+        return Err(replayer.corruption_error(&path, bytes, "the segment is truncated"));
     }
     sys::read_exact_at(&*file, 0, &mut header).map_err(WalError::io("read", &path))?;
     match SegmentHeader::decode(&header) {
@@ -225,17 +232,17 @@ fn open_segment(
             bytes,
             header,
         }),
-        Ok(_) => Err(rebuild.corruption_error(
+        Ok(_) => Err(replayer.corruption_error(
             &path,
             0,
             "the segment's number does not match its file name",
         )),
         Err(SegmentHeaderError::Corrupted) => {
-            Err(rebuild.corruption_error(&path, 0, "the segment header is invalid"))
+            Err(replayer.corruption_error(&path, 0, "the segment header is invalid"))
         }
-        Err(SegmentHeaderError::UnsupportedFormat(frame)) => Err(WalError::UnsupportedFormat {
+        Err(SegmentHeaderError::UnsupportedFormat(version)) => Err(WalError::UnsupportedFormat {
             file: path,
-            found: frame,
+            found: version,
         }),
     }
 }
@@ -252,18 +259,18 @@ fn read_segment(segment_file: &SegmentFile) -> Result<Vec<u8>, WalError> {
 fn oldest_needed_segment(
     newest: &SegmentFile,
     bytes: &[u8],
-    rebuild: &Rebuild,
+    replayer: &Replayer,
 ) -> Result<u64, WalError> {
     if newest.bytes != newest.header.segment_bytes {
-        return Err(rebuild.corruption_error(
+        return Err(replayer.corruption_error(
             &newest.path,
             newest.bytes,
             "the segment is truncated",
         ));
     }
-    let mut scan = FrameScanner::new(bytes, newest.header);
+    let mut scanner = FrameScanner::new(bytes, newest.header);
     let mut oldest = None;
-    while let Some(frame) = scan.next_frame() {
+    while let Some(frame) = scanner.next_frame() {
         if frame.header.kind == FrameKind::Seal {
             break;
         }
@@ -275,7 +282,7 @@ fn oldest_needed_segment(
         Some(oldest) if oldest <= newest.number => Ok(oldest),
         _ => {
             let offset = SEGMENT_HEADER_BYTES as u64;
-            Err(rebuild.corruption_error(
+            Err(replayer.corruption_error(
                 &newest.path,
                 offset,
                 "the segment's first checkpoint is invalid",
@@ -299,39 +306,39 @@ fn read_frames<'a>(
     segment_file: &SegmentFile,
     bytes: &'a [u8],
     scan_end: ScanEnd,
-    rebuild: &mut Rebuild,
+    replayer: &mut Replayer,
 ) -> Result<FrameScanner<'a>, WalError> {
     let path = &segment_file.path;
-    rebuild.check_start(path, &segment_file.header)?;
-    let mut scan = FrameScanner::new(bytes, segment_file.header);
+    replayer.check_start(path, &segment_file.header)?;
+    let mut scanner = FrameScanner::new(bytes, segment_file.header);
     loop {
         if let ScanEnd::BeforeSequence(end) = scan_end
-            && scan.sequence >= end
+            && scanner.sequence >= end
         {
             break;
         }
-        let offset = scan.offset;
-        let Some(frame) = scan.next_frame() else {
-            let later_header = scan.find_later_header();
+        let offset = scanner.offset;
+        let Some(frame) = scanner.next_frame() else {
+            let later_header = scanner.find_later_header();
             if matches!(scan_end, ScanEnd::BeforeSequence(_)) || later_header.is_some() {
-                return Err(rebuild.lost_frame_error(
+                return Err(replayer.lost_frame_error(
                     path,
                     offset as u64,
-                    scan.header(),
+                    scanner.header(),
                     later_header,
                 ));
             }
             break;
         };
         if frame.header.kind == FrameKind::Seal {
-            return Err(rebuild.corruption_error(
+            return Err(replayer.corruption_error(
                 path,
                 offset as u64,
                 "the next segment is missing",
             ));
         }
-        rebuild.apply(path, offset as u64, &frame)?;
+        replayer.apply_frame(path, offset as u64, &frame)?;
     }
-    rebuild.end_segment(&scan);
-    Ok(scan)
+    replayer.end_segment(&scanner);
+    Ok(scanner)
 }

@@ -24,7 +24,9 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
         return state.last_seq;
     };
     group.is_removing = true;
-    state.pending_votes.retain(|urgent| *urgent != group_id);
+    state
+        .pending_votes
+        .retain(|pending_id| *pending_id != group_id);
     state.last_seq += 1;
     state.queue.push_back(Submission {
         wal_seq: state.last_seq,
@@ -64,7 +66,7 @@ pub fn reject_if_removing(
 /// Drops the group from memory. Called once the `RemoveGroup` item is durable.
 pub fn publish(state: &mut State, group_id: u32) {
     if let Some(group) = state.groups.remove(&group_id) {
-        state.conf_items_bytes -= group.conf_item_bytes;
+        state.total_conf_item_bytes -= group.conf_item_bytes;
     }
     for segment in state.segments.values_mut() {
         segment.contents.last_indexes.remove(&group_id);

@@ -42,7 +42,7 @@ use super::types::{Base, Damage};
 use crate::sys::{self, FileSystem, OpenMode};
 
 /// The headers of a segment file that may be corrupted.
-struct SegmentProbe {
+struct SegmentInfo {
     number: u64,
     path: PathBuf,
     length: u64,
@@ -52,7 +52,7 @@ struct SegmentProbe {
     first_frame: Option<FrameHeader>,
 }
 
-impl SegmentProbe {
+impl SegmentInfo {
     fn read(fs: &dyn FileSystem, dir: &Path, number: u64) -> Result<Self, WalError> {
         let path = segment_path(dir, number);
         let bytes = sys::read_file(fs, &path).map_err(WalError::io("read", &path))?;
@@ -101,13 +101,13 @@ pub fn plan(
     segment_numbers: &[u64],
     previous_state: Option<&RepairState>,
     error: &WalError,
-    (required_groups, id): (&[u32], u64),
+    (required_groups, repair_id): (&[u32], u64),
 ) -> Result<RepairState, WalError> {
     let probes = segment_numbers
         .iter()
-        .map(|number| SegmentProbe::read(fs, dir, *number));
-    let segments = probes.collect::<Result<Vec<SegmentProbe>, WalError>>()?;
-    let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentProbe::salt).collect();
+        .map(|number| SegmentInfo::read(fs, dir, *number));
+    let segments = probes.collect::<Result<Vec<SegmentInfo>, WalError>>()?;
+    let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentInfo::salt).collect();
     // Scan the whole WAL first. Its latest checkpoint names the first segment, from which the
     // intact range is measured.
     let mut full_scan = SalvageScan::new(0, salts.clone());
@@ -119,7 +119,7 @@ pub fn plan(
     let mut tail_scan = SalvageScan::new(intact.next_sequence, salts);
     for segment in segments
         .iter()
-        .filter(|probes| probes.number >= intact.last_segment)
+        .filter(|segment| segment.number >= intact.last_segment)
     {
         let offset = match segment.number == intact.last_segment {
             true => intact.end_offset as usize,
@@ -128,7 +128,7 @@ pub fn plan(
         tail_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
     }
     let newest = segments.last();
-    let is_tail_complete = newest.is_some_and(SegmentProbe::has_full_length);
+    let is_tail_complete = newest.is_some_and(SegmentInfo::has_full_length);
     let reaches_newest_segment = newest.is_some_and(|newest| newest.number == intact.last_segment);
     if reaches_newest_segment
         && is_tail_complete
@@ -143,8 +143,8 @@ pub fn plan(
         .iter()
         .copied()
         .filter(|number| *number >= intact.last_segment);
-    let previous_groups = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
-    let listed_groups = previous_groups
+    let previous = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
+    let listed_groups = previous
         .iter()
         .map(|group| &group.group)
         .chain(required_groups);
@@ -155,12 +155,10 @@ pub fn plan(
         .copied()
         .collect();
     let group_repair_state = |group: u32| {
-        let previous_groups = previous_groups
-            .iter()
-            .find(|previous_groups| previous_groups.group == group);
+        let previous = previous.iter().find(|previous| previous.group == group);
         GroupRepairState::from_salvage(
             group,
-            previous_groups,
+            previous,
             (&full_scan, &tail_scan),
             &checkpoint,
             error,
@@ -168,7 +166,7 @@ pub fn plan(
     };
     Ok(RepairState {
         stage: Stage::Planned,
-        id,
+        id: repair_id,
         intact,
         quarantined: quarantined.collect(),
         groups: groups.into_iter().map(group_repair_state).collect(),
@@ -178,46 +176,50 @@ pub fn plan(
 /// Returns the longest unbroken chain of valid frames that starts in `first_segment`.
 fn intact_range(
     fs: &dyn FileSystem,
-    segments: &[SegmentProbe],
+    segments: &[SegmentInfo],
     first_segment: u64,
 ) -> Result<IntactRange, WalError> {
     let mut intact_range = IntactRange::default();
-    let mut rest = segments
+    let mut remaining_segments = segments
         .iter()
         .filter(|segment| segment.number >= first_segment);
-    let mut number = first_segment;
-    while let Some(segment) = rest.next() {
+    let mut expected_number = first_segment;
+    while let Some(segment) = remaining_segments.next() {
         let Some(header) = segment.header else { break };
-        let follows = intact_range.last_segment == 0
+        let continues_chain = intact_range.last_segment == 0
             || (header.first_sequence, header.previous_checksum)
                 == (intact_range.next_sequence, intact_range.last_checksum);
-        if segment.number != number || !follows {
+        if segment.number != expected_number || !continues_chain {
             break;
         }
-        let next = rest.clone().next().and_then(|next| next.header);
-        let next = next.filter(|next| next.segment == number + 1);
+        let next_header = remaining_segments
+            .clone()
+            .next()
+            .and_then(|next_header| next_header.header);
+        let next_header =
+            next_header.filter(|next_header| next_header.segment == expected_number + 1);
         let bytes = segment.bytes(fs)?;
-        let mut scan = FrameScanner::new(&bytes, header);
+        let mut scanner = FrameScanner::new(&bytes, header);
         // Advance over valid frames, up to a seal or the start of the next segment.
-        while next.is_none_or(|next| scan.sequence < next.first_sequence)
-            && scan
+        while next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence)
+            && scanner
                 .next_frame()
                 .is_some_and(|frame| frame.header.kind != FrameKind::Seal)
         {}
-        if scan.offset == SEGMENT_HEADER_BYTES {
+        if scanner.offset == SEGMENT_HEADER_BYTES {
             break;
         }
         intact_range = IntactRange {
             first_segment,
-            last_segment: number,
-            end_offset: scan.offset as u64,
-            next_sequence: scan.sequence,
-            last_checksum: scan.previous_checksum,
+            last_segment: expected_number,
+            end_offset: scanner.offset as u64,
+            next_sequence: scanner.sequence,
+            last_checksum: scanner.previous_checksum,
         };
-        if next.is_none_or(|next| scan.sequence < next.first_sequence) {
+        if next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence) {
             break;
         }
-        number += 1;
+        expected_number += 1;
     }
     Ok(intact_range)
 }
@@ -238,7 +240,7 @@ impl GroupRepairState {
             unrepaired.map_or(Damage::default(), |previous| previous.damage.clone());
         let description = match previous_damage.description.as_str() {
             "" => error.to_string(),
-            previous_damage => format!("{error}; before: {previous_damage}"),
+            previous_description => format!("{error}; before: {previous_description}"),
         };
         let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
         let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
@@ -331,14 +333,14 @@ pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
     list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
-    (groups, id): (&[u32], u64),
+    (required_groups, repair_id): (&[u32], u64),
 ) -> Result<(Recovered, Option<RepairState>), WalError> {
     let mut repair_state = RepairState::read(fs, dir)?;
     if let Some(repair_state) = &mut repair_state {
         quarantine(fs, dir, repair_state)?;
     }
     let result = match recover(fs, dir, &list_segments()?, repair_state.as_ref()) {
-        Err(error @ WalError::Corrupted { .. }) if !groups.is_empty() => {
+        Err(error @ WalError::Corrupted { .. }) if !required_groups.is_empty() => {
             let previous_state = repair_state.as_ref();
             let mut planned = plan(
                 fs,
@@ -346,7 +348,7 @@ pub fn open(
                 &list_segments()?,
                 previous_state,
                 &error,
-                (groups, id),
+                (required_groups, repair_id),
             )?;
             planned.write(fs, dir)?;
             quarantine(fs, dir, &mut planned)?;
@@ -381,7 +383,7 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
             }
             .encode(&mut state.repair_items);
         }
-        group.submitted = group.persisted.hard_state;
+        group.submitted_hard_state = group.persisted.hard_state;
         if let Some((index, conf)) = group_state
             .conf
             .as_ref()

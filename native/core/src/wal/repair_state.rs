@@ -140,16 +140,25 @@ impl RepairState {
         put_u32(&mut bytes, 8, VERSION);
         put_u32(&mut bytes, 12, self.stage as u32);
         let IntactRange {
-            first_segment: first,
-            last_segment: last,
-            end_offset: offset,
-            next_sequence: sequence,
-            last_checksum: previous,
+            first_segment,
+            last_segment,
+            end_offset,
+            next_sequence,
+            last_checksum,
         } = self.intact;
-        for (position, value) in [self.id, first, last, offset, sequence].iter().enumerate() {
+        for (position, value) in [
+            self.id,
+            first_segment,
+            last_segment,
+            end_offset,
+            next_sequence,
+        ]
+        .iter()
+        .enumerate()
+        {
             put_u64(&mut bytes, 16 + 8 * position, *value);
         }
-        put_u32(&mut bytes, 56, previous);
+        put_u32(&mut bytes, 56, last_checksum);
         put_u32(&mut bytes, 60, self.groups.len() as u32);
         put_u32(&mut bytes, 64, self.quarantined.len() as u32);
         for segment in &self.quarantined {

@@ -1,14 +1,17 @@
 //! Converts a group's in-memory state into checkpoint items and public status types.
 
 use super::group::GroupLog;
-use super::items::GroupItem;
+use super::items::CheckpointedGroup;
 use super::types::{DurableGroup, GroupState, GroupStatus};
 
 impl GroupLog {
     /// Returns the group's item for a checkpoint, the WAL frame that stores the state of all
     /// groups. The argument identifies the group's last compacted entry.
-    pub fn checkpoint_item(&self, (compacted_index, compacted_term): (u64, u64)) -> GroupItem {
-        GroupItem {
+    pub fn checkpoint_item(
+        &self,
+        (compacted_index, compacted_term): (u64, u64),
+    ) -> CheckpointedGroup {
+        CheckpointedGroup {
             hard_state: self.persisted.hard_state,
             compacted_index,
             compacted_term,
@@ -19,9 +22,9 @@ impl GroupLog {
         }
     }
 
-    pub fn status(&self, group: u32) -> GroupStatus {
+    pub fn status(&self, group_id: u32) -> GroupStatus {
         GroupStatus {
-            group,
+            group: group_id,
             first_index: self.first_index(),
             last_index: self.last_index(),
         }
@@ -38,15 +41,19 @@ impl GroupLog {
     }
 
     /// Returns the state that `Wal::open` reports for the group.
-    pub fn recovered_state(&self, group: u32) -> GroupState {
+    pub fn recovered_state(&self, group_id: u32) -> GroupState {
         GroupState {
-            group,
+            group: group_id,
             hard_state: self.persisted.hard_state,
             compacted_index: self.compacted_index,
             compacted_term: self.compacted_term,
             last_index: self.last_index(),
             term_runs: self.term_runs.iter().copied().collect(),
-            sizes: self.entries.iter().map(|entry| entry.length).collect(),
+            sizes: self
+                .locations
+                .iter()
+                .map(|location| location.length)
+                .collect(),
             last_time: self.persisted.last_time,
             next_revision: self.persisted.next_revision,
             conf: self

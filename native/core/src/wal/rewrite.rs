@@ -76,8 +76,8 @@ pub fn plan(
         ..RewriteBatch::default()
     };
     let mut bytes = 0;
-    let entry = &state.segments[&segment];
-    for (&group_id, &last_index) in &entry.contents.last_indexes {
+    let segment_entry = &state.segments[&segment];
+    for (&group_id, &last_index) in &segment_entry.contents.last_indexes {
         let group = &state.groups[&group_id];
         if last_index <= group.released_index {
             continue;
@@ -96,7 +96,7 @@ pub fn plan(
                 return (!batch.records.is_empty()).then_some(batch);
             }
             bytes += old_location.length as usize;
-            add_to_runs(&mut runs, &entry.segment, index, old_location);
+            add_to_runs(&mut runs, &segment_entry.segment, index, old_location);
             batch.records.push(RewriteRecord {
                 group: group_id,
                 index,
@@ -116,10 +116,10 @@ pub fn plan(
 /// bytes below the newly written bytes.
 fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
     let (mut total_bytes, mut largest_segment_bytes) = (0, 0);
-    for (_, entry) in state.segments.range(segments) {
-        total_bytes += entry.contents.bytes;
+    for (_, segment_entry) in state.segments.range(segments) {
+        total_bytes += segment_entry.contents.bytes;
         largest_segment_bytes =
-            largest_segment_bytes.max(entry.segment.bytes.load(Ordering::Relaxed));
+            largest_segment_bytes.max(segment_entry.segment.bytes.load(Ordering::Relaxed));
     }
     let groups = state.groups.values();
     let live_bytes: u64 = groups.map(|group| group.live_bytes()).sum();
@@ -139,7 +139,9 @@ fn frees_space(
     let groups = oldest.contents.last_indexes.keys();
     let live_entries =
         groups.flat_map(|group| state.groups[group].live_entries_in(segments.start as u32));
-    let bytes: usize = live_entries.map(|(_, entry)| entry.length as usize).sum();
+    let bytes: usize = live_entries
+        .map(|(_, location)| location.length as usize)
+        .sum();
     // An upper bound: any two consecutive frames together hold more than `bytes_max`.
     let frame_count = 1 + 2 * bytes / bytes_max;
     let is_mostly_garbage = 2 * bytes as u64 <= oldest.contents.bytes;
@@ -191,13 +193,15 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
         };
         group_log.relocate(index, old_location, new_location);
         offset += old_location.length;
-        let entry = state
+        let segment_entry = state
             .segments
             .get_mut(&target_segment)
             .expect("the active segment must be registered");
-        entry.contents.add(group, index, old_location.length);
+        segment_entry
+            .contents
+            .add(group, index, old_location.length);
     }
-    let entry = state.segments.get_mut(&segment);
-    let entry = entry.expect("a segment with live records must not be released");
-    entry.contents.last_indexes.extend(finished_groups);
+    let segment_entry = state.segments.get_mut(&segment);
+    let segment_entry = segment_entry.expect("a segment with live records must not be released");
+    segment_entry.contents.last_indexes.extend(finished_groups);
 }

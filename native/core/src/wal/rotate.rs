@@ -41,12 +41,12 @@ impl Writer {
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
         );
-        let (oldest_segment, compaction, items) = {
+        let (oldest_segment, compaction_points, checkpoint_items) = {
             let state = shared.state.lock();
             let oldest_segment = state.oldest_needed(number);
-            let compaction = state.compaction_points(oldest_segment);
-            let items = state.checkpoint(oldest_segment, &compaction);
-            (oldest_segment, compaction, items)
+            let compaction_points = state.compaction_points(oldest_segment);
+            let checkpoint_items = state.encode_checkpoint(oldest_segment, &compaction_points);
+            (oldest_segment, compaction_points, checkpoint_items)
         };
         let saved_position = (
             self.segment,
@@ -55,7 +55,7 @@ impl Writer {
             self.needs_mark,
         );
         let old_segment = self.active.take();
-        let path = match self.create_segment(shared, &spare, number, &items) {
+        let path = match self.create_segment(shared, &spare, number, &checkpoint_items) {
             Ok(path) => path,
             Err(error) => {
                 (
@@ -69,7 +69,7 @@ impl Writer {
                 return Err(error);
             }
         };
-        self.publish_segment(shared, path, &spare, (oldest_segment, &compaction));
+        self.publish_segment(shared, path, &spare, (oldest_segment, &compaction_points));
         self.rewrite = RewriteState::Due;
         // The first checkpoint needs no later frame to prove its durability (see
         // `FrameKind::Mark`): recovery always treats an invalid one as corruption.
@@ -92,7 +92,7 @@ impl Writer {
         shared: &Shared,
         spare: &Spare,
         number: u64,
-        items: &[u8],
+        checkpoint_items: &[u8],
     ) -> Result<PathBuf, WalError> {
         let segment_header = SegmentHeader {
             segment: number,
@@ -120,7 +120,7 @@ impl Writer {
             bytes: spare.bytes as usize,
             recovered: false,
         });
-        self.write_frame(shared, FrameKind::Checkpoint, items, &[], None)?;
+        self.write_frame(shared, FrameKind::Checkpoint, checkpoint_items, &[], None)?;
         shared
             .fs
             .rename(&spare.path, &path)
@@ -138,7 +138,7 @@ impl Writer {
         shared: &Shared,
         path: PathBuf,
         spare: &Spare,
-        (oldest_segment, compaction): (u64, &CompactionPoints),
+        (oldest_segment, compaction_points): (u64, &CompactionPoints),
     ) {
         let segment = Arc::new(Segment {
             number: self.segment,
@@ -159,7 +159,7 @@ impl Writer {
                     contents: SegmentContents::default(),
                 },
             );
-            state.release(oldest_segment, compaction);
+            state.release(oldest_segment, compaction_points);
             state.repair_items.clear();
         }
         shared.wake_preallocator.notify_all();
@@ -187,8 +187,8 @@ fn seal(
         kind: FrameKind::Seal,
     };
     let header = header.encode();
-    let commit = commit_checksum(&header, &[], std::iter::empty());
-    let trailer = encode_trailer(commit);
+    let checksum = commit_checksum(&header, &[], std::iter::empty());
+    let trailer = encode_trailer(checksum);
     let path = old_segment.segment.path.clone();
     let end = old_segment.offset + FRAME_OVERHEAD_BYTES;
     let slices = vec![IoSlice::new(&header), IoSlice::new(&trailer)];

@@ -21,7 +21,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::items::{GroupItem, Item, items};
+use super::items::{CheckpointedGroup, Item, items};
 use super::layout::{
     END_MAGIC, FRAME_HEADER_BYTES, FRAME_TRAILER_BYTES, FrameHeader, FrameKind, SegmentHeader,
     commit_checksum, get_u32, verify_frame,
@@ -61,7 +61,7 @@ impl GroupSet {
 #[derive(Default)]
 pub struct Checkpoint {
     pub oldest_segment: u64,
-    pub groups: BTreeMap<u32, GroupItem>,
+    pub groups: BTreeMap<u32, CheckpointedGroup>,
 }
 
 pub struct SalvageScan {
@@ -76,7 +76,7 @@ pub struct SalvageScan {
     /// Sequence number of the next expected frame.
     sequence: u64,
     /// True if the last frame found was a seal, which means that another segment must follow.
-    sealed: bool,
+    ends_with_seal: bool,
     /// The salts of the WAL's segments. A frame with another salt is left over in a recycled file.
     salts: BTreeSet<u64>,
 }
@@ -95,14 +95,14 @@ impl SalvageScan {
             exact_votes: all(),
             exact_indexes: all(),
             sequence,
-            sealed: false,
+            ends_with_seal: false,
             salts,
         }
     }
 
     /// Returns true if the scan found a seal, or any trace of frame `sequence` or a later frame.
     pub fn found_data_after(&self, sequence: u64) -> bool {
-        self.sealed || self.sequence > sequence
+        self.ends_with_seal || self.sequence > sequence
     }
 
     /// Returns true if the group cannot have acknowledged a vote or an entry that the scan missed.
@@ -118,7 +118,7 @@ impl SalvageScan {
         {
             self.advance_to(header.first_sequence);
         }
-        self.sealed = false;
+        self.ends_with_seal = false;
         // True while the position may be in the body of a corrupted frame. Records elsewhere may be
         // left over from before the file was recycled, and are ignored.
         let mut in_frame_body = true;
@@ -149,7 +149,7 @@ impl SalvageScan {
     /// `is_tail_complete` is true if the newest segment has a valid header and its full length. If
     /// frames may be missing at the end of the WAL, all groups become inexact.
     pub fn finish(&mut self, intact_end_sequence: u64, is_tail_complete: bool) {
-        if !is_tail_complete || self.sealed || self.sequence == intact_end_sequence {
+        if !is_tail_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
             self.exact_votes.clear();
             self.exact_indexes.clear();
         }
@@ -169,11 +169,11 @@ impl SalvageScan {
     fn scan_frame(&mut self, bytes: &[u8], header: &FrameHeader) -> usize {
         if header.kind == FrameKind::Seal {
             self.advance_to(header.sequence);
-            self.sealed = true;
+            self.ends_with_seal = true;
             return FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
         }
         self.advance_to(header.sequence);
-        self.sealed = false;
+        self.ends_with_seal = false;
         self.sequence = self.sequence.max(header.sequence + 1);
         if header.first_index > 0 {
             let salvaged = self.groups.entry(header.group).or_default();
@@ -290,6 +290,6 @@ fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]>
         well_formed = parsed.is_ok();
         Some(parsed.ok()?.checksum())
     });
-    let commit = commit_checksum(header_bytes, item_bytes, checksums);
-    (well_formed && get_u32(trailer, 0) == commit).then_some(item_bytes)
+    let checksum = commit_checksum(header_bytes, item_bytes, checksums);
+    (well_formed && get_u32(trailer, 0) == checksum).then_some(item_bytes)
 }

@@ -65,7 +65,7 @@ impl<'a> FrameScanner<'a> {
     pub fn next_frame(&mut self) -> Option<ScannedFrame<'a>> {
         let header = self.header()?;
         let VerifiedFrame {
-            checksum: commit,
+            checksum,
             items,
             records,
         } = verify_frame(&self.bytes[self.offset..], &header)?;
@@ -74,7 +74,7 @@ impl<'a> FrameScanner<'a> {
             self.last_frame_offset = self.offset;
             self.offset += header.frame_bytes();
             self.sequence += 1;
-            self.previous_checksum = commit;
+            self.previous_checksum = checksum;
         }
         Some(ScannedFrame {
             header,

@@ -82,10 +82,12 @@ impl Shared {
     pub fn measure_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
         let start = (self.options.clock_micros)();
         self.sync_stats
-            .pending_since
+            .pending_since_micros
             .store(start.max(1), Ordering::Relaxed);
         let result = sync();
-        self.sync_stats.pending_since.store(0, Ordering::Relaxed);
+        self.sync_stats
+            .pending_since_micros
+            .store(0, Ordering::Relaxed);
         self.sync_stats
             .record((self.options.clock_micros)().saturating_sub(start));
         result
@@ -105,7 +107,7 @@ impl Shared {
     }
 
     fn sync_pending_micros(&self) -> u64 {
-        match self.sync_stats.pending_since.load(Ordering::Relaxed) {
+        match self.sync_stats.pending_since_micros.load(Ordering::Relaxed) {
             0 => 0,
             since => (self.options.clock_micros)().saturating_sub(since).max(1),
         }
@@ -120,12 +122,12 @@ impl Shared {
             groups: state
                 .groups
                 .iter()
-                .map(|(group, state)| state.status(*group))
+                .map(|(group_id, group)| group.status(*group_id))
                 .collect(),
             queued_bytes: state.queued_bytes,
             tail_bytes: state.cached_bytes,
             sync_count: self.sync_stats.count.load(Ordering::Relaxed),
-            sync_micros: self.sync_stats.micros.load(Ordering::Relaxed),
+            sync_micros: self.sync_stats.total_micros.load(Ordering::Relaxed),
             sync_buckets: self
                 .sync_stats
                 .buckets
@@ -142,9 +144,9 @@ impl Shared {
 #[derive(Default)]
 pub struct SyncStats {
     /// Start time of the fsync in progress. Zero if there is none.
-    pending_since: AtomicU64,
+    pending_since_micros: AtomicU64,
     count: AtomicU64,
-    micros: AtomicU64,
+    total_micros: AtomicU64,
     buckets: [AtomicU64; SYNC_BUCKET_MICROS.len() + 1],
 }
 
@@ -152,7 +154,7 @@ impl SyncStats {
     fn record(&self, micros: u64) {
         let bucket = SYNC_BUCKET_MICROS.partition_point(|bound| *bound < micros);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.micros.fetch_add(micros, Ordering::Relaxed);
+        self.total_micros.fetch_add(micros, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -46,8 +46,8 @@ pub struct SegmentContents {
 
 impl SegmentContents {
     pub fn add(&mut self, group: u32, index: u64, length: u32) {
-        let last_indexes = self.last_indexes.entry(group).or_default();
-        *last_indexes = (*last_indexes).max(index);
+        let last_index = self.last_indexes.entry(group).or_default();
+        *last_index = (*last_index).max(index);
         self.bytes += u64::from(length);
     }
 }
@@ -111,7 +111,7 @@ pub struct CachedBatch {
 pub type CompactionPoints = BTreeMap<u32, (u64, u64)>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Closing {
+pub enum ShutdownMode {
     /// Write the queued submissions, then stop.
     Drain,
     /// Stop without writing them.
@@ -123,7 +123,7 @@ pub struct State {
     pub groups: BTreeMap<u32, GroupLog>,
     /// The sum of all groups' `conf_item_bytes`. It is cached because the writer needs it in every
     /// step.
-    pub conf_items_bytes: usize,
+    pub total_conf_item_bytes: usize,
     pub queue: VecDeque<Submission>,
     /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
     pub pending_votes: Vec<u32>,
@@ -154,7 +154,7 @@ pub struct State {
     /// True if the last write to a segment failed from resource exhaustion.
     pub write_blocked: bool,
     pub failure: Option<WalError>,
-    pub closing: Option<Closing>,
+    pub closing: Option<ShutdownMode>,
     /// Encoded items that are written at the start of the next checkpoint after a repair. They
     /// bring the replayed state up to the salvaged state, so that the checkpoint does not
     /// contradict the preceding frames.
@@ -180,10 +180,14 @@ impl State {
     /// Recovery needs that group's old log until the base is durable.
     pub fn oldest_needed(&self, active_segment: u64) -> u64 {
         let is_needed = |entry: &SegmentEntry| {
-            entry.contents.last_indexes.iter().any(|(group, last)| {
-                let group = &self.groups[group];
-                group.pending_bases > 0 || *last > group.released_index
-            })
+            entry
+                .contents
+                .last_indexes
+                .iter()
+                .any(|(group, last_index)| {
+                    let group = &self.groups[group];
+                    group.pending_bases > 0 || *last_index > group.released_index
+                })
         };
         let mut older = self.segments.range(..active_segment);
         older
@@ -215,31 +219,34 @@ impl State {
     pub fn compaction_points(&self, oldest: u64) -> CompactionPoints {
         let obsolete: Vec<_> = self.segments.range(..oldest).collect();
         let compacted = self.groups.iter().map(|(group_id, group)| {
-            let last = obsolete
+            let last_indexes = obsolete
                 .iter()
                 .filter_map(|(_, entry)| entry.contents.last_indexes.get(group_id));
-            (*group_id, group.compaction_point(last.max().copied()))
+            (
+                *group_id,
+                group.compaction_point(last_indexes.max().copied()),
+            )
         });
         compacted.collect()
     }
 
     /// Encodes the items of a checkpoint, which hold the durable state of every group.
-    pub fn checkpoint(&self, oldest: u64, compaction_points: &CompactionPoints) -> Vec<u8> {
+    pub fn encode_checkpoint(&self, oldest: u64, compaction_points: &CompactionPoints) -> Vec<u8> {
         assert_eq!(
-            self.conf_items_bytes,
+            self.total_conf_item_bytes,
             self.sum_conf_item_bytes(),
             "total_conf_item_bytes must equal the sum over all groups"
         );
         let mut bytes = Vec::with_capacity(self.checkpoint_bytes());
         bytes.extend_from_slice(&self.repair_items);
         Item::OldestSegment { segment: oldest }.encode(&mut bytes);
-        for (&group, state) in &self.groups {
+        for (&group, group_log) in &self.groups {
             Item::Group {
                 group,
-                item: state.checkpoint_item(compaction_points[&group]),
+                item: group_log.checkpoint_item(compaction_points[&group]),
             }
             .encode(&mut bytes);
-            if let Some((index, conf)) = &state.persisted.conf {
+            if let Some((index, conf)) = &group_log.persisted.conf {
                 Item::Conf {
                     group,
                     index: *index,
@@ -253,8 +260,8 @@ impl State {
 
     /// Returns an upper bound for the size of a checkpoint frame.
     pub fn checkpoint_bytes(&self) -> usize {
-        let groups = self.groups.len() * items::GROUP_BYTES + self.conf_items_bytes;
-        FRAME_OVERHEAD_BYTES + self.repair_items.len() + items::OLDEST_SEGMENT_BYTES + groups
+        let groups_bytes = self.groups.len() * items::GROUP_BYTES + self.total_conf_item_bytes;
+        FRAME_OVERHEAD_BYTES + self.repair_items.len() + items::OLDEST_SEGMENT_BYTES + groups_bytes
     }
 
     pub fn sum_conf_item_bytes(&self) -> usize {
@@ -269,7 +276,7 @@ impl State {
         let group = self.groups.entry(group_id).or_default();
         let extra_bytes = items::conf_bytes(conf_bytes).saturating_sub(group.conf_item_bytes);
         group.conf_item_bytes += extra_bytes;
-        self.conf_items_bytes += extra_bytes;
+        self.total_conf_item_bytes += extra_bytes;
     }
 
     /// Compacts the groups and retires the segments before `oldest`. Called once the corresponding
@@ -332,14 +339,14 @@ impl State {
     /// Returns the minimum size of a new segment that can hold the next queued write, rounded up to
     /// whole pages.
     pub fn min_segment_bytes(&self) -> u64 {
-        let next_write_bytes = self.queue.front().map_or(0, |queued| {
-            let record = queued.records.get(queued.durable_records);
-            let confs = queued.confs.iter();
+        let next_write_bytes = self.queue.front().map_or(0, |submission| {
+            let record = submission.records.get(submission.durable_records);
+            let confs = submission.confs.iter();
             record.map_or(0, |record| record.length as usize)
                 + confs
                     .map(|(.., conf)| items::conf_bytes(conf.len()))
                     .sum::<usize>()
-                + queued.commits.len() * items::HARD_STATE_BYTES
+                + submission.commits.len() * items::HARD_STATE_BYTES
                 + items::BASE_BYTES
                 + items::REMOVE_GROUP_BYTES
         });

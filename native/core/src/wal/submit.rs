@@ -112,7 +112,7 @@ pub fn enqueue(
         // The caller may have built this hard state before a snapshot raised the commit index (see
         // `Wal::rebase`).
         hard_state.commit = hard_state.commit.max(existing.base_index);
-        let submitted = &mut existing.submitted;
+        let submitted = &mut existing.submitted_hard_state;
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
             && !state.pending_votes.contains(&group)
         {
@@ -207,26 +207,31 @@ fn check_hard_states(
     hard_states: &[(u32, HardState)],
     last_entries: &LastEntries,
 ) -> Result<(), WalError> {
-    for &(group, next) in hard_states {
+    for &(group, proposed) in hard_states {
         let existing = state.groups.get(&group);
-        let current = existing.map(|group| group.submitted).unwrap_or_default();
+        let current = existing
+            .map(|group| group.submitted_hard_state)
+            .unwrap_or_default();
         let last_index = last_entries
             .get(&group)
-            .map(|end| end.0)
+            .map(|last_entry| last_entry.0)
             .or(existing.map(|group| group.last_index()))
             .unwrap_or(0);
-        let reason = if next.term < current.term {
+        let reason = if proposed.term < current.term {
             "the term decreases"
-        } else if next.term == current.term && current.vote != 0 && next.vote != current.vote {
+        } else if proposed.term == current.term
+            && current.vote != 0
+            && proposed.vote != current.vote
+        {
             "the vote changes within a term"
-        } else if next.commit > last_index {
+        } else if proposed.commit > last_index {
             "the commit index is beyond the last entry"
         } else {
             continue;
         };
         return Err(WalError::InvalidBatch {
             group,
-            index: next.commit,
+            index: proposed.commit,
             reason,
         });
     }
@@ -256,11 +261,11 @@ pub fn check_checkpoint_size(
     new_groups.dedup();
     let mut bytes = state.checkpoint_bytes() + new_groups.len() * items::GROUP_BYTES;
     for (group, _, conf) in &batch.confs {
-        let existing = state
+        let reserved_bytes = state
             .groups
             .get(group)
             .map_or(0, |group| group.conf_item_bytes);
-        bytes += items::conf_bytes(conf.len()).saturating_sub(existing);
+        bytes += items::conf_bytes(conf.len()).saturating_sub(reserved_bytes);
     }
     if bytes as u64 > segment_bytes / 8 {
         let group = new_groups

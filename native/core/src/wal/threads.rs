@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::WalError;
 use super::busy_poll::BusyPoller;
 use super::shared::Shared;
-use super::state::Closing;
+use super::state::ShutdownMode;
 use super::writer::StepOutcome;
 
 /// After this much idle time, the writer appends an empty frame, which proves to recovery that the
@@ -55,27 +55,27 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 /// The writer's main loop. Submissions accumulate in the queue during each fsync, so group commit
 /// needs no timer.
 fn run_writer(shared: &Shared) -> Result<(), WalError> {
-    let mut idle = false;
+    let mut idle_timeout_elapsed = false;
     let mut poller = BusyPoller::new(shared.options.busy_poll);
     loop {
         if shared.write_requested.swap(false, Ordering::Relaxed) {
             poller.on_work();
         }
-        let outcome = shared.writer.lock().step(shared, idle)?;
+        let outcome = shared.writer.lock().step(shared, idle_timeout_elapsed)?;
         if outcome == StepOutcome::Idle {
             poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
         }
         let mut state = shared.state.lock();
-        if state.failure.is_some() || state.closing == Some(Closing::Abandon) {
+        if state.failure.is_some() || state.closing == Some(ShutdownMode::Abandon) {
             return Ok(());
         }
         let draining = state.closing.is_some();
-        idle = match outcome {
+        idle_timeout_elapsed = match outcome {
             StepOutcome::Progress => false,
             StepOutcome::Blocked if draining && (state.disk_full || state.write_blocked) => {
                 return Ok(());
             }
-            StepOutcome::Idle if draining && idle => return Ok(()),
+            StepOutcome::Idle if draining && idle_timeout_elapsed => return Ok(()),
             // Skip the timeout when closing, so that the next step writes the final mark frame.
             StepOutcome::Idle if draining => true,
             StepOutcome::Blocked if state.write_blocked => {
@@ -115,7 +115,7 @@ fn run_preallocator(shared: &Shared) -> Result<(), WalError> {
         }
         if state.writer_ended {
             drop(state);
-            return shared.preallocator.lock().abandon(shared);
+            return shared.preallocator.lock().discard_partial(shared);
         }
         if made_progress
             && has_incremental_work

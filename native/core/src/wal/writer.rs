@@ -84,7 +84,7 @@ pub struct Writer {
     pub is_exhausted: bool,
     pub rewrite: RewriteState,
     /// The value of `State::progress_marker` when a rewrite was last triggered by a full disk.
-    pub last_rewrite_marker: u64,
+    pub last_progress_marker: u64,
 }
 
 impl Writer {
@@ -94,19 +94,27 @@ impl Writer {
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
     /// `Blocked`, and the next step retries.
-    pub fn step(&mut self, shared: &Shared, idle: bool) -> Result<StepOutcome, WalError> {
-        let step = self.try_step(shared, idle);
-        let is_exhausted = step.as_ref().is_err_and(WalError::is_resource_exhausted);
+    pub fn step(
+        &mut self,
+        shared: &Shared,
+        idle_timeout_elapsed: bool,
+    ) -> Result<StepOutcome, WalError> {
+        let result = self.try_step(shared, idle_timeout_elapsed);
+        let is_exhausted = result.as_ref().is_err_and(WalError::is_resource_exhausted);
         if is_exhausted != std::mem::replace(&mut self.is_exhausted, is_exhausted) {
             shared.set_write_blocked(is_exhausted);
         }
-        match step {
+        match result {
             Err(_) if is_exhausted => Ok(StepOutcome::Blocked),
-            step => step,
+            result => result,
         }
     }
 
-    fn try_step(&mut self, shared: &Shared, idle: bool) -> Result<StepOutcome, WalError> {
+    fn try_step(
+        &mut self,
+        shared: &Shared,
+        idle_timeout_elapsed: bool,
+    ) -> Result<StepOutcome, WalError> {
         let (next_frame, checkpoint_reserve, may_rewrite) = {
             let state = shared.state.lock();
             if state.failure.is_some() {
@@ -149,7 +157,7 @@ impl Writer {
             },
             NextFrame::Idle if self.release_segments(shared)? => Ok(StepOutcome::Progress),
             NextFrame::Idle
-                if idle
+                if idle_timeout_elapsed
                     && self.needs_mark
                     && self.remaining_bytes() >= checkpoint_reserve + FRAME_OVERHEAD_BYTES =>
             {
@@ -172,8 +180,8 @@ impl Writer {
             return false;
         }
         let previous_marker =
-            std::mem::replace(&mut self.last_rewrite_marker, state.progress_marker());
-        if previous_marker != self.last_rewrite_marker {
+            std::mem::replace(&mut self.last_progress_marker, state.progress_marker());
+        if previous_marker != self.last_progress_marker {
             self.rewrite = RewriteState::Due;
         }
         true
@@ -217,9 +225,15 @@ impl Writer {
         let slices: Vec<&[u8]> = frame
             .record_slices
             .iter()
-            .map(|(bytes, range)| &bytes[range.clone()])
+            .map(|(bytes, index_range)| &bytes[index_range.clone()])
             .collect();
-        self.write_frame(shared, FrameKind::Batch, &frame.items, &slices, frame.range)?;
+        self.write_frame(
+            shared,
+            FrameKind::Batch,
+            &frame.items,
+            &slices,
+            frame.index_range,
+        )?;
         let records_offset = start + FRAME_HEADER_BYTES + frame.items.len();
         let evicted = {
             let mut state = shared.state.lock();
@@ -275,16 +289,16 @@ impl Writer {
         kind: FrameKind,
         items: &[u8],
         records: &[&[u8]],
-        range: Option<(u32, u64, u64)>,
+        index_range: Option<(u32, u64, u64)>,
     ) -> Result<(), WalError> {
-        let header = self.header(shared, kind, (items, records), range);
+        let header = self.encode_header(shared, kind, (items, records), index_range);
         let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
             .flat_map(|slice| record::records_trusted(slice));
         let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
-        let commit = layout::commit_checksum(&header, items, checksums);
-        let trailer = layout::encode_trailer(commit);
+        let checksum = layout::commit_checksum(&header, items, checksums);
+        let trailer = layout::encode_trailer(checksum);
         let mut slices = Vec::with_capacity(records.len() + 4);
         slices.extend([IoSlice::new(&header), IoSlice::new(items)]);
         slices.extend(records.iter().map(|slice| IoSlice::new(slice)));
@@ -299,19 +313,19 @@ impl Writer {
         synced.map_err(WalError::sync(path))?;
         active.offset = end;
         self.sequence += 1;
-        self.previous_checksum = commit;
+        self.previous_checksum = checksum;
         self.needs_mark = true;
         Ok(())
     }
 
-    fn header(
+    fn encode_header(
         &self,
         shared: &Shared,
         kind: FrameKind,
         (items, records): (&[u8], &[&[u8]]),
-        range: Option<(u32, u64, u64)>,
+        index_range: Option<(u32, u64, u64)>,
     ) -> [u8; FRAME_HEADER_BYTES] {
-        let (group, first_index, last_index) = range.unwrap_or_default();
+        let (group, first_index, last_index) = index_range.unwrap_or_default();
         let records: usize = records.iter().map(|slice| slice.len()).sum();
         let header = FrameHeader {
             salt: shared.options.salt,
@@ -332,19 +346,22 @@ impl Writer {
     /// Releases obsolete segments by writing a checkpoint to the active segment. Returns false if
     /// there are none, or if the checkpoint does not fit.
     fn release_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
-        let (oldest_segment, compaction, items) = {
+        let (oldest_segment, compaction_points, items) = {
             let state = shared.state.lock();
             if !state.can_release(self.segment) || self.remaining_bytes() < state.checkpoint_bytes()
             {
                 return Ok(false);
             }
             let oldest_segment = state.oldest_needed(self.segment);
-            let compaction = state.compaction_points(oldest_segment);
-            let items = state.checkpoint(oldest_segment, &compaction);
-            (oldest_segment, compaction, items)
+            let compaction_points = state.compaction_points(oldest_segment);
+            let items = state.encode_checkpoint(oldest_segment, &compaction_points);
+            (oldest_segment, compaction_points, items)
         };
         self.write_frame(shared, FrameKind::Checkpoint, &items, &[], None)?;
-        shared.state.lock().release(oldest_segment, &compaction);
+        shared
+            .state
+            .lock()
+            .release(oldest_segment, &compaction_points);
         shared.wake_preallocator.notify_all();
         (shared.notify)();
         Ok(true)

@@ -56,7 +56,7 @@ fn valid_batches_pass_and_report_their_command_count() {
         assert_eq!(
             verify_batch(&batch.encode()),
             Ok(BatchSummary {
-                commands,
+                command_count,
                 register: false
             })
         );
@@ -65,7 +65,7 @@ fn valid_batches_pass_and_report_their_command_count() {
     assert_eq!(
         verify_batch(&Batch::register().encode()),
         Ok(BatchSummary {
-            commands: 1,
+            command_count: 1,
             register: true
         })
     );
@@ -227,7 +227,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
     while let Some(command) = commands.next() {
         count += 1;
         let mut seen_operation = false;
-        for _ in 0..command.parts {
+        for _ in 0..command.sub_command_count {
             let part = commands.next().expect("a part");
             prop_assert!(!(seen_operation && part.is_condition()));
             prop_assert!(
@@ -246,8 +246,8 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
         .commands()
         .map(|command| command.key.len() + command.value.len())
         .sum();
-    prop_assert!(sum + batch.headers() * 24 <= bytes.len());
-    prop_assert!(sum + batch.headers() * 24 + 128 >= bytes.len());
+    prop_assert!(sum + batch.header_count() * 24 <= bytes.len());
+    prop_assert!(sum + batch.header_count() * 24 + 128 >= bytes.len());
     Ok(())
 }
 

@@ -15,13 +15,13 @@ fn an_entry_is_not_applied_before_it_is_locally_durable() {
     let handle = open(memory_options(&disk_name("apply"))).unwrap();
     let mut log = LogBuilder::default();
     let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-    assert!(handle.poll().durable < seq);
+    assert!(handle.poll().durable_seq < seq);
     assert_eq!(
         error_code(handle.apply(GROUP, index, true)),
         ErrorCode::BadRequest
     );
     run_until_idle(&handle);
-    assert!(handle.poll().durable >= seq);
+    assert!(handle.poll().durable_seq >= seq);
     assert_eq!(
         error_code(handle.apply(GROUP, index + 1, true)),
         ErrorCode::BadRequest
@@ -157,7 +157,7 @@ fn the_apply_thread_resumes_when_results_are_taken() {
     let (mut seq, mut applied) = (0, 0);
     for n in 0..50 {
         seq = submit(&handle, &mut log, &[put(n, n)]).unwrap().0;
-        wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+        wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
         handle.apply(GROUP, log.index, true).unwrap();
     }
     assert!(seq > 0);
@@ -186,12 +186,12 @@ fn mixed_inline_and_threaded_applies_keep_log_order() {
         let batch = Batch::new().append(b"all", &[n as u8]).put(b"last", &value);
         let (seq, index) = submit(&handle, &mut log, &[batch]).unwrap();
         if n % 7 == 0 {
-            wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+            wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
             inline_count += usize::from(handle.apply(GROUP, index, true).unwrap());
         }
     }
     let seq = handle.submit(&[], hard_state(1, 1, 300)).unwrap();
-    wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+    wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.apply(GROUP, 300, true).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.applied(GROUP).unwrap() == 300
@@ -230,11 +230,11 @@ fn notifications_are_coalesced_until_the_next_poll() {
     receiver.recv_timeout(HANG_TIMEOUT).unwrap();
     // Until `poll` re-arms the notification, further durable writes do not trigger it.
     let second = EngineHandle::new(handle.engine().clone(), Some(notify_channel().0)).unwrap();
-    wait_until(|| second.poll().durable >= seq);
+    wait_until(|| second.poll().durable_seq >= seq);
     assert_eq!(notifications.load(Ordering::SeqCst), 1);
     handle.poll();
     let seq = submit(&handle, &mut log, &[put(1, 1)]).unwrap().0;
-    wait_notified(&handle, &receiver, || handle.poll().durable >= seq);
+    wait_notified(&handle, &receiver, || handle.poll().durable_seq >= seq);
     assert!(notifications.load(Ordering::SeqCst) >= 2);
     drop(second);
     close(handle);

@@ -72,7 +72,7 @@ fn submit_next(handle: &EngineHandle, log: &mut LogBuilder) -> Result<(u64, u64)
 }
 
 fn observe(handle: &EngineHandle, observed: &mut Observed) {
-    let durable = handle.poll().durable;
+    let durable = handle.poll().durable_seq;
     for &(seq, term, index) in &observed.submissions {
         if seq <= durable {
             observed.term = observed.term.max(term);
@@ -292,8 +292,8 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
         }
         handle.engine().crash(steps).unwrap();
         assert_eq!(
-            handle.poll().failed,
-            eraft_core::engine::ErrorCode::Closed.wire()
+            handle.poll().failure_code,
+            eraft_core::engine::ErrorCode::Closed.wire_code()
         );
         check_recovery(&name, &observed, steps);
         delete_memory_disk(&name);
@@ -314,7 +314,7 @@ fn submissions_accepted_on_a_full_disk_become_durable_once_space_is_free() {
         run_until_idle(&handle);
     }
     assert_eq!(
-        handle.poll().failed,
+        handle.poll().failure_code,
         0,
         "a full disk must not fail the engine"
     );
@@ -324,5 +324,5 @@ fn submissions_accepted_on_a_full_disk_become_durable_once_space_is_free() {
     files.set_capacity(None);
     run_until_idle(&handle);
     assert!(!handle.poll().disk_full);
-    assert_eq!(handle.poll().durable, *submissions.last().unwrap());
+    assert_eq!(handle.poll().durable_seq, *submissions.last().unwrap());
 }

@@ -44,7 +44,7 @@ fn a_removed_or_replaced_directory_fails_the_engine() {
         submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
         handle.flush().unwrap();
         run_until_idle(&handle);
-        assert_eq!(handle.poll().failed, 0);
+        assert_eq!(handle.poll().failure_code, 0);
         std::fs::rename(&path, dir.path().join("elsewhere")).unwrap();
         if replaced {
             std::fs::create_dir(&path).unwrap();
@@ -93,7 +93,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
         let record = log.record(&[put(1, term)]);
         let seq = handle.submit(&record, hard_state(term, 1, 0)).unwrap();
         run_until_idle(&handle);
-        assert!(handle.poll().durable >= seq, "term {term}");
+        assert!(handle.poll().durable_seq >= seq, "term {term}");
         close(handle);
     }
 }

@@ -149,7 +149,7 @@ fn a_failed_store_write_is_retried_without_losing_data() {
         assert_eq!(take_results(&handle).last().unwrap().0, index);
         handle.apply(GROUP, index, false).unwrap();
         run_until_idle(&handle);
-        assert_eq!((applied(&handle), handle.poll().failed), (index, 0));
+        assert_eq!((applied(&handle), handle.poll().failure_code), (index, 0));
         assert_eq!(value(&handle, n), Some(format!("value-{n}").into_bytes()));
         assert_eq!(
             value(&handle, 1000),
@@ -364,7 +364,7 @@ fn execution_concurrent_with_store_writes_keeps_log_order() {
             .put(b"last", &vec![n as u8; size]);
         let (seq, index) = submit(&handle, &mut log, &[batch]).unwrap();
         if n % 3 == 0 || n == RECORDS {
-            wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+            wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
             handle.execute(GROUP, index).unwrap();
         }
         if n % 21 == 0 {

@@ -29,7 +29,10 @@ fn an_unknown_record_kind_stops_apply_before_that_record() {
         index: 1,
     };
     assert_error(&failure, ErrorCode::CannotApply, cause);
-    assert_eq!(handle.poll().failed, ErrorCode::CannotApply.wire());
+    assert_eq!(
+        handle.poll().failure_code,
+        ErrorCode::CannotApply.wire_code()
+    );
     assert_eq!(
         error_code(handle.submit(&[], hard_state(2, 1, 0))),
         ErrorCode::Failed
@@ -56,8 +59,8 @@ fn a_failed_wal_write_fails_the_engine() {
     submit(&handle, &mut log, &[put(1, 1)]).unwrap();
     handle.engine().fail_operation(1, Fault::Error).unwrap();
     while handle.step().unwrap() {}
-    assert_eq!(handle.poll().durable, 0);
-    assert_eq!(handle.poll().failed, ErrorCode::Failed.wire());
+    assert_eq!(handle.poll().durable_seq, 0);
+    assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
     let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::LogWriteFailed);
     assert_eq!(
@@ -93,7 +96,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
         let handle = EngineHandle::new(Engine::open(options).unwrap(), Some(notify)).unwrap();
         let mut log = LogBuilder::default();
         let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
-        wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+        wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
         handle.apply(GROUP, index, true).unwrap();
         if thread == "eraft-read-0" {
             wait_notified(&handle, &notifications, || {
@@ -102,7 +105,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
             handle.poll();
             handle.fetch(GROUP, 1, 1, 1000, 5).unwrap();
         }
-        wait_notified(&handle, &notifications, || handle.poll().failed != 0);
+        wait_notified(&handle, &notifications, || handle.poll().failure_code != 0);
         let failure = handle.failure().unwrap();
         assert_eq!(failure.code, ErrorCode::Failed);
         assert!(failure.message.contains(thread), "{failure}");

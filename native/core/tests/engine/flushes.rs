@@ -16,8 +16,8 @@ fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     let handle = open(options).unwrap();
     let mut log = LogBuilder::default();
     handle.submit(&[], hard_state(1, 1, 0)).unwrap();
-    let before = handle.poll().flush_runs;
-    while handle.poll().flush_runs == before {
+    let before = handle.poll().flush_count;
+    while handle.poll().flush_count == before {
         let put = Batch::new().put(&log.index.to_be_bytes(), &[7; 24 * 1024]);
         let (_, index) = submit(&handle, &mut log, &[put]).unwrap();
         run_until_idle(&handle);

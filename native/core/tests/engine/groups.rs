@@ -63,7 +63,7 @@ fn create_and_read_snapshot(handle: &EngineHandle, group: u32) -> (SnapshotInfo,
         handle.read_snapshot(&info.id, number, 2).unwrap();
         expect_ok(handle, 2)
     };
-    let parts = (0..info.parts).map(part).collect();
+    let parts = (0..info.part_count).map(part).collect();
     (info, parts)
 }
 
@@ -72,7 +72,7 @@ fn announcement(info: &SnapshotInfo) -> Announcement {
         index: info.index,
         term: info.term,
         id: info.id,
-        parts: info.parts,
+        part_count: info.part_count,
         bytes: info.bytes,
     }
 }
@@ -117,7 +117,7 @@ fn snapshots_of_two_groups_with_equal_index_and_term_do_not_collide() {
             .unwrap();
         let mut requested = next_part(&handle, 5);
         assert_eq!(requested, 1);
-        while requested < info.parts {
+        while requested < info.part_count {
             let part = &parts[requested as usize];
             handle.receive_part(info.group, requested, part, 6).unwrap();
             requested = next_part(&handle, 6);
@@ -164,7 +164,7 @@ fn a_snapshot_install_suspends_apply_only_for_its_own_group() {
         steps += 1;
         let record = record_of(1, &mut log, steps);
         let seq = handle.submit(&record, Vec::new()).unwrap();
-        while handle.poll().durable < seq && handle.step().unwrap() {}
+        while handle.poll().durable_seq < seq && handle.step().unwrap() {}
         assert!(handle.execute(1, log.index).unwrap(), "at step {steps}");
         if steps == 30 {
             break;

@@ -258,7 +258,7 @@ fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
         .into_iter()
         .map(|(tag, status, _)| (tag, status))
         .collect();
-    let overloaded = u32::from(ErrorCode::Overloaded.wire());
+    let overloaded = u32::from(ErrorCode::Overloaded.wire_code());
     assert_eq!(
         responses,
         [
@@ -314,7 +314,7 @@ fn an_install_works_with_background_threads() {
     assert_eq!(digest(&handle), digest(&leader));
     let (seq, index) = submit(&handle, &mut log, &[put(1, 5)]).unwrap();
     handle.write().unwrap();
-    wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+    wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.apply(GROUP, index, true).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.applied(GROUP).unwrap() == index

@@ -164,7 +164,7 @@ fn an_out_of_order_or_unannounced_part_is_rejected() {
         .unwrap();
     assert_eq!(
         decode_u32(&expect_ok(&handle, 7)),
-        info.parts,
+        info.part_count,
         "the snapshot is already complete"
     );
 }
@@ -217,7 +217,7 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
     }
     let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::SnapshotInstallFailed);
-    assert_eq!(handle.poll().failed, ErrorCode::Failed.wire());
+    assert_eq!(handle.poll().failure_code, ErrorCode::Failed.wire_code());
     handle.engine().close(true);
     let reopened = open(follower_options(&to)).unwrap();
     assert!(digest(&reopened) == digest(&leader) || reopened.applied(GROUP).unwrap() <= 7);

@@ -122,12 +122,12 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     }
     let full = handle.poll();
     assert!(
-        full.disk_full && full.durable < seq && full.failed == 0,
+        full.disk_full && full.durable_seq < seq && full.failure_code == 0,
         "{full:?}"
     );
     engine.set_capacity(None).unwrap();
     run_until_idle(&handle);
-    assert!(!handle.poll().disk_full && handle.poll().durable >= seq);
+    assert!(!handle.poll().disk_full && handle.poll().durable_seq >= seq);
 
     // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
     handle.apply(GROUP, 5, false).unwrap();
@@ -145,7 +145,7 @@ fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
     handle.flush().unwrap();
     run_until_idle(&handle);
     assert_eq!(handle.flushed(GROUP).unwrap(), 10);
-    assert!(!handle.poll().disk_full && handle.poll().failed == 0);
+    assert!(!handle.poll().disk_full && handle.poll().failure_code == 0);
     close(handle);
     limit_memory_disk(&name, Some(0)).unwrap();
     assert_eq!(error_code(open(memory_options(&name))), ErrorCode::Io);
@@ -178,7 +178,7 @@ fn a_full_store_detects_free_space_without_a_new_write() {
     );
     handle.set_now(2_000).unwrap();
     run_until_idle(&handle);
-    assert!(!handle.poll().disk_full && handle.poll().failed == 0);
+    assert!(!handle.poll().disk_full && handle.poll().failure_code == 0);
     assert_eq!(handle.flushed(GROUP).unwrap(), 1);
     close(handle);
 }

@@ -112,7 +112,7 @@ fn a_read_serves_only_the_frames_that_fit_the_buffer() {
     assert_eq!(responses.len(), 1);
     assert_eq!(
         (responses[0].0, responses[0].1),
-        (2, u32::from(ErrorCode::BadRequest.wire()))
+        (2, u32::from(ErrorCode::BadRequest.wire_code()))
     );
     assert!(
         !responses[0].2.is_empty(),
@@ -189,13 +189,13 @@ fn a_scan_reads_from_its_pinned_snapshot_until_it_is_closed() {
     handle.close_read_snapshot(page.snapshot).unwrap();
     assert_eq!(
         scan(4, page.snapshot).1,
-        u32::from(ErrorCode::SnapshotLost.wire())
+        u32::from(ErrorCode::SnapshotLost.wire_code())
     );
     handle.scan(GROUP, 5, b"garbage").unwrap();
     run_until_idle(&handle);
     assert_eq!(
         take_responses(&handle)[0].1,
-        u32::from(ErrorCode::BadRequest.wire())
+        u32::from(ErrorCode::BadRequest.wire_code())
     );
 }
 
@@ -232,7 +232,7 @@ fn an_idle_scan_snapshot_expires() {
     run_until_idle(&handle);
     assert_eq!(
         take_responses(&handle)[0].1,
-        u32::from(ErrorCode::SnapshotLost.wire())
+        u32::from(ErrorCode::SnapshotLost.wire_code())
     );
 }
 
@@ -263,7 +263,7 @@ fn log_records_are_read_from_memory_or_fetched_from_disk() {
     assert_eq!((responses[1].0, indexes(&responses[1].2)), (8, vec![5]));
     assert_eq!(
         (responses[2].0, responses[2].1),
-        (9, u32::from(ErrorCode::BadRequest.wire()))
+        (9, u32::from(ErrorCode::BadRequest.wire_code()))
     );
     let mut log = LogBuilder {
         index: 30,
@@ -301,7 +301,7 @@ fn a_full_response_queue_rejects_new_requests() {
     let responses = take_responses(&handle);
     assert_eq!(
         responses.iter().map(|a| (a.0, a.1)).collect::<Vec<_>>(),
-        [(1, 0), (2, u32::from(ErrorCode::Overloaded.wire()))]
+        [(1, 0), (2, u32::from(ErrorCode::Overloaded.wire_code()))]
     );
     handle.fetch(GROUP, 1, 1, MIB, 3).unwrap();
     run_until_idle(&handle);
@@ -328,7 +328,7 @@ fn pending_requests_count_towards_the_response_limit() {
     assert_eq!(responses.len(), 1);
     assert_eq!(
         (responses[0].0, responses[0].1),
-        (2, u32::from(ErrorCode::Overloaded.wire()))
+        (2, u32::from(ErrorCode::Overloaded.wire_code()))
     );
     run_until_idle(&handle);
     assert_eq!(take_responses(&handle)[0].0, 1);
@@ -407,5 +407,5 @@ fn each_handle_gets_only_its_own_responses_and_results() {
         error_code(two.submit(&[], hard_state(1, 1, 0))),
         ErrorCode::Closed
     );
-    assert_eq!(two.poll().failed, ErrorCode::Closed.wire());
+    assert_eq!(two.poll().failure_code, ErrorCode::Closed.wire_code());
 }

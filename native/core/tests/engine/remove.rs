@@ -263,7 +263,7 @@ fn requests_for_a_group_that_is_being_removed_are_rejected() {
             .unwrap()
             .1
     };
-    let busy = u32::from(ErrorCode::Overloaded.wire());
+    let busy = u32::from(ErrorCode::Overloaded.wire_code());
     assert_eq!([9, 10, 11].map(status), [0, busy, busy]);
     assert_eq!(handle.failure(), None);
     assert!(is_removed(&handle, 2));

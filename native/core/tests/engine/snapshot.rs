@@ -109,7 +109,9 @@ fn writes_applied_during_creation_are_not_in_the_snapshot() {
         for _ in 0..3 {
             handle.step().unwrap();
         }
-        handle.apply(GROUP, handle.poll().durable, false).unwrap();
+        handle
+            .apply(GROUP, handle.poll().durable_seq, false)
+            .unwrap();
     }
     assert!(
         concurrent_writes >= 3,
@@ -209,7 +211,10 @@ fn a_rejected_or_failed_creation_leaves_no_file() {
     let (tag, status, _) = take_responses(&handle)
         .pop()
         .expect("an immediate rejection");
-    assert_eq!((tag, status), (3, u32::from(ErrorCode::Overloaded.wire())));
+    assert_eq!(
+        (tag, status),
+        (3, u32::from(ErrorCode::Overloaded.wire_code()))
+    );
     run_until_idle(&handle);
     assert!(expect_ok(&handle, 2).is_empty());
 
@@ -279,7 +284,10 @@ fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
             "mine.txt".to_owned()
         ]
     );
-    assert_eq!(read_parts(&reopened, &second).len() as u32, second.parts);
+    assert_eq!(
+        read_parts(&reopened, &second).len() as u32,
+        second.part_count
+    );
 }
 
 #[test]
@@ -331,7 +339,7 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
     sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bytes)]).unwrap();
     handle.read_snapshot(&info.id, 1, 7).unwrap();
     let (status, message) = await_response(&handle, 7);
-    assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire()));
+    assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire_code()));
     let message = String::from_utf8(message).unwrap();
     assert!(message.contains(path.to_str().unwrap()), "{message}");
     assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
@@ -359,7 +367,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let mut seq = 0;
     let persist_and_apply = |handle: &EngineHandle, seq: u64, index: u64| {
         handle.write().unwrap();
-        wait_notified(handle, &notifications, || handle.poll().durable >= seq);
+        wait_notified(handle, &notifications, || handle.poll().durable_seq >= seq);
         handle.apply(GROUP, index, false).unwrap();
         wait_notified(handle, &notifications, || {
             handle.applied(GROUP).unwrap() >= index
@@ -387,7 +395,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let (tag, status, _) = take_responses(&handle).pop().unwrap();
     assert_eq!((tag, status), (3, 0));
     let info = handle.latest_snapshot(GROUP).unwrap().unwrap();
-    assert!(info.index >= 300 && info.parts > 5);
+    assert!(info.index >= 300 && info.part_count > 5);
     verify(
         &*memory_files(&name).unwrap(),
         &Path::new(SNAPSHOT_DIR).join(&files(&name)[0]),

@@ -287,7 +287,7 @@ fn a_split_is_written_as_soon_as_it_is_executed() {
         .submit(&[first, second, third].concat(), Vec::new())
         .unwrap();
     handle.write().unwrap();
-    wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+    wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.execute(GROUP, 3).unwrap();
     wait_notified(&handle, &notifications, || {
         handle.executed(GROUP).unwrap() == 3 && handle.poll().split_count == 1

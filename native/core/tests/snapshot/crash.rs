@@ -92,7 +92,7 @@ fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
 fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
     handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
     let mut next = decode_u32(&try_await_response(handle, 1)?);
-    while next < sent.info.parts {
+    while next < sent.info.part_count {
         handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
         next = decode_u32(&try_await_response(handle, 2)?);
     }
@@ -273,7 +273,7 @@ fn an_install_is_not_acknowledged_until_the_log_is_durable() {
         let filler = Batch::new().put(b"filler", &[1; 700]);
         let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
         run_until_idle(&handle);
-        waiting += usize::from(handle.poll().durable < seq);
+        waiting += usize::from(handle.poll().durable_seq < seq);
         assert!(index < 60, "the disk never became full");
     }
     handle

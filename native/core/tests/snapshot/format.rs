@@ -17,7 +17,7 @@ fn disk() -> MemoryFileSystem {
 fn header(id: u8) -> Header {
     Header {
         bootstrap_id: [7; 16],
-        cluster: [8; 16],
+        cluster_id: [8; 16],
         group: 1,
         id: [id; 16],
         index: 90,
@@ -99,7 +99,7 @@ fn a_written_snapshot_reads_back_unchanged() {
     assert_eq!((summary.chunks, summary.rows), (3, 25));
     let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
     let mut whole = Vec::new();
-    for number in 0..reader.parts() {
+    for number in 0..reader.part_count() {
         reader.read_part(number, &mut whole).unwrap();
     }
     assert_eq!(
@@ -225,7 +225,7 @@ fn missing_reordered_or_foreign_parts_are_detected() {
     let split_into_parts = |bytes: &[u8]| {
         replace_file(&fs, bytes);
         let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
-        (0..reader.parts())
+        (0..reader.part_count())
             .map(|number| {
                 let mut part = Vec::new();
                 reader.read_part(number, &mut part).unwrap();

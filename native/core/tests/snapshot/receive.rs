@@ -33,7 +33,7 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     }
     writer.finish(&fs).unwrap();
     let reader = Reader::open(&fs, path).unwrap();
-    let parts = (0..reader.parts()).map(|number| {
+    let parts = (0..reader.part_count()).map(|number| {
         let mut part = Vec::new();
         reader.read_part(number, &mut part).unwrap();
         part
@@ -42,7 +42,7 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
         index: 9,
         term: 2,
         id: [id; 16],
-        parts: reader.parts(),
+        part_count: reader.part_count(),
         bytes: reader.bytes(),
     };
     (parts.collect(), announcement)
@@ -67,7 +67,7 @@ fn send(
 ) -> Result<(), SnapshotError> {
     while receiver.next_part() < until {
         let next = receiver.next_part();
-        receiver.part(fs, next, &parts[next as usize], &mut |_| true)?;
+        receiver.receive_part(fs, next, &parts[next as usize], &mut |_| true)?;
     }
     Ok(())
 }
@@ -99,7 +99,7 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
             receiver.next_part(),
             sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap(),
         );
-        let outcome = receiver.part(&fs, number, part, &mut |_| true);
+        let outcome = receiver.receive_part(&fs, number, part, &mut |_| true);
         assert!(
             matches!(
                 outcome,
@@ -139,7 +139,7 @@ fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
     }
     send(&fs, &mut receiver, &parts, parts.len() as u32).unwrap();
     assert!(receiver.is_done());
-    let after_done = receiver.part(&fs, 7, &parts[6], &mut |_| true);
+    let after_done = receiver.receive_part(&fs, 7, &parts[6], &mut |_| true);
     assert!(
         matches!(after_done, Err(SnapshotError::Rejected { .. })),
         "{after_done:?}"
@@ -152,7 +152,7 @@ fn a_part_with_an_invalid_row_is_rejected() {
     let (parts, announcement) = sample(1, 1);
     let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 1).unwrap();
-    let outcome = receiver.part(&fs, 1, &parts[1], &mut |_| false);
+    let outcome = receiver.receive_part(&fs, 1, &parts[1], &mut |_| false);
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
         "{outcome:?}"
@@ -163,7 +163,10 @@ fn a_part_with_an_invalid_row_is_rejected() {
 fn an_invalid_or_mismatching_announcement_is_rejected() {
     let (parts, good) = sample(1, 3);
     for bad in [
-        Announcement { parts: 1, ..good },
+        Announcement {
+            part_count: 1,
+            ..good
+        },
         Announcement {
             bytes: u64::MAX,
             ..good
@@ -177,11 +180,11 @@ fn an_invalid_or_mismatching_announcement_is_rejected() {
     // An announcement that does not match the parts is detected at the last part, or earlier.
     for wrong in [
         Announcement {
-            parts: good.parts - 1,
+            part_count: good.part_count - 1,
             ..good
         },
         Announcement {
-            parts: good.parts + 1,
+            part_count: good.part_count + 1,
             ..good
         },
         Announcement {
@@ -197,7 +200,7 @@ fn an_invalid_or_mismatching_announcement_is_rejected() {
     ] {
         let fs = disk();
         let mut receiver = begin(&fs, wrong).unwrap();
-        let sent = send(&fs, &mut receiver, &parts, good.parts);
+        let sent = send(&fs, &mut receiver, &parts, good.part_count);
         assert!(sent.is_err() && !receiver.is_done(), "{wrong:?}");
         assert!(
             !fs.list(Path::new("/s"))
@@ -217,7 +220,7 @@ fn a_transfer_resumes_after_the_parts_already_stored() {
         drop(receiver);
         let mut resumed = begin(&fs, announcement).unwrap();
         assert_eq!(resumed.next_part(), kept);
-        send(&fs, &mut resumed, &parts, announcement.parts).unwrap();
+        send(&fs, &mut resumed, &parts, announcement.part_count).unwrap();
         verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
     }
 }
@@ -231,7 +234,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
     send(&fs, &mut receiver, &parts, 4).unwrap();
     let mut second = begin(&fs, other).unwrap();
     assert_eq!(second.next_part(), 0);
-    send(&fs, &mut second, &others, other.parts).unwrap();
+    send(&fs, &mut second, &others, other.part_count).unwrap();
     assert_eq!(
         sys::read_file(&fs, Path::new(FILE)).unwrap(),
         others.concat()
@@ -242,7 +245,7 @@ fn a_partial_file_of_another_snapshot_is_discarded() {
 /// the transfer.
 fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
     let (parts, announcement) = sample(1, 4);
-    for until in [3, announcement.parts] {
+    for until in [3, announcement.part_count] {
         let mut receiver = begin(fs, announcement)?;
         if receiver.is_done() {
             return Ok(());
@@ -307,7 +310,7 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let (parts, announcement) = sample(1, 5);
     let mut receiver = begin(&fs, announcement).unwrap();
     fs.set_capacity(Some(300));
-    let sent = send(&fs, &mut receiver, &parts, announcement.parts);
+    let sent = send(&fs, &mut receiver, &parts, announcement.part_count);
     assert!(
         matches!(sent, Err(SnapshotError::DiskFull { .. })),
         "{sent:?}"
@@ -318,6 +321,6 @@ fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
         receiver.next_part() > 0,
         "the parts already received are kept"
     );
-    send(&fs, &mut receiver, &parts, announcement.parts).unwrap();
+    send(&fs, &mut receiver, &parts, announcement.part_count).unwrap();
     verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
 }

@@ -226,7 +226,7 @@ fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
                 .apply(GROUP, &mut parse_records(&record), mode, &mut out);
             let applied = applied.unwrap();
             assert_eq!((applied.index, applied.revision), (2, revision), "{name}");
-            if mode.results {
+            if mode.wants_results {
                 assert_eq!(decode_replies(&out)[0].1.len(), reply_count, "{name}");
             }
             assert_eq!(db.entries().len(), reply_count, "{name}");
@@ -258,7 +258,7 @@ fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
     db.reopen();
     let before = db.applied();
     let mode = ApplyMode {
-        results: true,
+        wants_results: true,
         no_slowdown: true,
     };
     for batch in [

@@ -28,7 +28,7 @@ fn row_count(shards: &ShardedStore) -> usize {
         .store()
         .export(GROUP)
         .unwrap()
-        .rows(&mut count_row)
+        .visit_rows(&mut count_row)
         .unwrap();
     count
 }

@@ -73,7 +73,7 @@ fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
 fn check_cached_read(store: &Store) {
     let record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
     let (before, mut value) = (record(), Vec::new());
-    if store.get_cached(GROUP, &[0], &mut value).unwrap() == CachedRead::GetResult {
+    if store.get_cached(GROUP, &[0], &mut value).unwrap() == CachedRead::Found {
         let found = u64::from_le_bytes(value.try_into().unwrap());
         assert!((before..=record()).contains(&found), "{found}, {before}");
     }

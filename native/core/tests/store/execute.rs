@@ -199,7 +199,7 @@ fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
     let bad = db.log.raw_record(99, b"", 0);
     let mut results = b"kept".to_vec();
     let mode = ApplyMode {
-        results: true,
+        wants_results: true,
         no_slowdown: true,
     };
     let bytes = [&good[..], &bad].concat();
@@ -268,7 +268,7 @@ fn inline_execution_returns_busy_for_expensive_commands() {
             .put(b"a", b""),
     );
     let inline = ApplyMode {
-        results: true,
+        wants_results: true,
         no_slowdown: true,
     };
     let conditions = (0..8).fold(Batch::new().transact(9), |batch, _| batch.exists(b"large"));

@@ -44,7 +44,7 @@ fn appends_to_one_large_value_share_its_bytes() {
             &mut Vec::new(),
         )
         .unwrap();
-    let open_bytes = db.store().open_bytes(GROUP);
+    let open_bytes = db.store().open_batch_bytes(GROUP);
     assert!(open_bytes < 2_000_000, "{open_bytes}");
     db.store().write(GROUP, false).unwrap();
     assert_eq!(db.value(b"log").unwrap().len(), 920_000);

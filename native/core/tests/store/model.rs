@@ -131,7 +131,7 @@ impl Harness {
         // Follows the engine: try inline first, then in the mode that may read the disk. If the
         // store is still busy, retry the failed write.
         let inline = ApplyMode {
-            results: true,
+            wants_results: true,
             no_slowdown: true,
         };
         let mut outcome = Err(StoreError::Busy);

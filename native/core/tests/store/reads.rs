@@ -153,7 +153,7 @@ fn a_cached_read_sees_the_latest_applied_state() {
     let mut out = b"+".to_vec();
     assert_eq!(
         db.store().get_cached(GROUP, &key(1), &mut out),
-        Ok(CachedRead::GetResult)
+        Ok(CachedRead::Found)
     );
     assert_eq!(out.len(), 101);
     assert_eq!(

@@ -33,7 +33,7 @@ fn rows_of(store: &Store) -> (Rows, AppliedPosition) {
     let mut found = Rows::new();
     // Exports one row per call, which also tests resuming after each row.
     while !export
-        .rows(&mut |key, value| {
+        .visit_rows(&mut |key, value| {
             found.push((key.to_vec(), value.to_vec()));
             true
         })
@@ -161,7 +161,7 @@ fn a_replaced_state_is_kept_while_it_has_readers() {
         found.push((key.to_vec(), value.to_vec()));
         false
     };
-    assert!(export.rows(&mut collect_row).unwrap());
+    assert!(export.visit_rows(&mut collect_row).unwrap());
     assert_eq!((found, export.applied()), old);
     let rows = db.store().status().keys_estimate;
     drop((snapshot, export));
@@ -218,7 +218,7 @@ fn concurrent_readers_never_see_a_mix_of_old_and_new_state() {
                 while !done.load(Ordering::Relaxed) {
                     let mut out = Vec::new();
                     match store.get_cached(GROUP, keys[40], &mut out) {
-                        Ok(CachedRead::GetResult | CachedRead::NotInMemory) => {}
+                        Ok(CachedRead::Found | CachedRead::NotInMemory) => {}
                         other => panic!("{other:?}"),
                     }
                     let snapshot = store.read_snapshot(GROUP).unwrap();

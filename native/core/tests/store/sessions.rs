@@ -315,7 +315,7 @@ fn no_row_contains_a_session_secret() {
     let mut export = db.store().export(GROUP).unwrap();
     let mut rows = Vec::new();
     export
-        .rows(&mut |key, value| {
+        .visit_rows(&mut |key, value| {
             rows.extend_from_slice(&[key, value].concat());
             false
         })

@@ -198,7 +198,7 @@ fn reads_are_checked_against_the_key_range_of_their_read_snapshot() {
     assert_eq!(get_cached(GROUP, b"z"), CachedRead::NotInMemory);
     assert_eq!(
         (get_cached(GROUP, b"a"), get_cached(2, b"z")),
-        (CachedRead::GetResult, CachedRead::GetResult)
+        (CachedRead::Found, CachedRead::Found)
     );
 }
 

@@ -96,7 +96,7 @@ impl ShardedStore {
             let mut export = self.store().export(group).unwrap();
             assert!(
                 export
-                    .rows(&mut |key, value| !Store::is_valid_row(key, value))
+                    .visit_rows(&mut |key, value| !Store::is_valid_row(key, value))
                     .unwrap()
             );
         }
@@ -243,7 +243,7 @@ fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
             .stage_shard_for_merge(&target, export.key_range(), group == PARTICIPANT)
             .unwrap();
         export
-            .rows(&mut |key, value| {
+            .visit_rows(&mut |key, value| {
                 store
                     .add_rows(&staged, &mut [(key, value)].into_iter())
                     .is_err()

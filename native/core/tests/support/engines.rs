@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use eraft_core::engine::{
     Cause, Compression, Engine, EngineError, EngineHandle, ErrorCode, Notify, Options,
-    RESPONSE_HEAD_BYTES, RESULT_HEAD_BYTES, ReadOutcome,
+    RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
 };
 use eraft_core::wal::HardState;
 
@@ -116,7 +116,7 @@ pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
         let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
         let bytes = u32_at(20) as usize;
-        let mut payload = &remaining[RESULT_HEAD_BYTES..RESULT_HEAD_BYTES + bytes];
+        let mut payload = &remaining[RESULT_HEADER_BYTES..RESULT_HEADER_BYTES + bytes];
         let mut replies = Vec::new();
         for _ in 0..u32_at(16) {
             let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
@@ -125,7 +125,7 @@ pub fn take_results(handle: &EngineHandle) -> Vec<(u64, u32, Vec<Reply>)> {
         }
         assert!(payload.is_empty());
         found.push((u64_at(0), u32_at(24), replies));
-        remaining = &remaining[RESULT_HEAD_BYTES + bytes..];
+        remaining = &remaining[RESULT_HEADER_BYTES + bytes..];
     }
     found
 }
@@ -140,9 +140,9 @@ pub fn take_responses(handle: &EngineHandle) -> Vec<(u32, u32, Vec<u8>)> {
     while !remaining.is_empty() {
         let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
         let length = u32_at(0) as usize;
-        let bytes = remaining[RESPONSE_HEAD_BYTES..RESPONSE_HEAD_BYTES + length].to_vec();
+        let bytes = remaining[RESPONSE_HEADER_BYTES..RESPONSE_HEADER_BYTES + length].to_vec();
         found.push((u32_at(4), u32_at(8), bytes));
-        remaining = &remaining[(RESPONSE_HEAD_BYTES + length).next_multiple_of(8)..];
+        remaining = &remaining[(RESPONSE_HEADER_BYTES + length).next_multiple_of(8)..];
     }
     found
 }

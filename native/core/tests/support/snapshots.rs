@@ -28,7 +28,7 @@ pub fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
 pub fn expect_error(handle: &EngineHandle, tag: u32) -> ErrorCode {
     let (status, _) = await_response(handle, tag);
     assert_ne!(status, 0, "expected an error");
-    ErrorCode::from_wire(status as u16)
+    ErrorCode::from_wire_code(status as u16)
 }
 
 pub fn decode_u32(bytes: &[u8]) -> u32 {
@@ -54,7 +54,7 @@ pub fn announcement(info: &SnapshotInfo) -> Announcement {
         index: info.index,
         term: info.term,
         id: info.id,
-        parts: info.parts,
+        part_count: info.part_count,
         bytes: info.bytes,
     }
 }
@@ -65,7 +65,7 @@ pub fn read_part(handle: &EngineHandle, info: &SnapshotInfo, part_number: u32) -
 }
 
 pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
-    (0..info.parts)
+    (0..info.part_count)
         .map(|i| read_part(handle, info, i))
         .collect()
 }
@@ -75,7 +75,7 @@ pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) 
     to.receive_snapshot(info.group, announcement(info), 1002)
         .unwrap();
     let mut next = decode_u32(&expect_ok(to, 1002));
-    while next < info.parts {
+    while next < info.part_count {
         to.receive_part(info.group, next, &parts[next as usize], 1003)
             .unwrap();
         let requested = decode_u32(&expect_ok(to, 1003));
@@ -129,7 +129,7 @@ pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, En
         (Some((_, 0, bytes)), _) => Ok(bytes),
         (_, Some(failure)) => Err(failure),
         (Some((_, status, bytes)), None) => {
-            let code = ErrorCode::from_wire(status as u16);
+            let code = ErrorCode::from_wire_code(status as u16);
             Err(EngineError::new(code, String::from_utf8_lossy(&bytes)))
         }
         (None, None) => panic!("neither a response nor an engine failure"),

@@ -14,11 +14,11 @@ use super::batches::{
 pub const PATH: &str = "/store";
 pub const IDENTITY: &[u8] = b"a cluster and a replica";
 pub const WITH_RESULTS: ApplyMode = ApplyMode {
-    results: true,
+    wants_results: true,
     no_slowdown: false,
 };
 pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
-    results: false,
+    wants_results: false,
     no_slowdown: false,
 };
 

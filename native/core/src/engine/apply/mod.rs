@@ -61,15 +61,15 @@ const EXECUTE_INLINE_FACTOR: usize = 8;
 ///   <= min(commit index, durable index))
 pub(crate) fn execute(
     core: &Core,
-    group: u32,
+    group_id: u32,
     to: u64,
     completions: &Arc<CompletionQueues>,
 ) -> Result<bool, EngineError> {
-    let mut job = new_job(core, group, to, true, completions)?;
+    let mut job = new_job(core, group_id, to, true, completions)?;
     let done = try_execute_inline(core, &mut job);
     if !done {
         core.apply_queue.push(job);
-        core.apply_queue.interrupt();
+        core.apply_queue.wake_thread();
     }
     Ok(done)
 }
@@ -85,13 +85,13 @@ pub(crate) fn execute(
 /// @throws ERAFT_BAD_REQUEST in the same case as `execute`
 pub(crate) fn apply(
     core: &Core,
-    group: u32,
+    group_id: u32,
     to: u64,
     want_results: bool,
     is_urgent: bool,
     completions: &Arc<CompletionQueues>,
 ) -> Result<bool, EngineError> {
-    let mut job = new_job(core, group, to, want_results, completions)?;
+    let mut job = new_job(core, group_id, to, want_results, completions)?;
     if to <= job.group.applied.load(Ordering::Acquire) {
         return Ok(true);
     }
@@ -106,7 +106,7 @@ pub(crate) fn apply(
         job.write_after = true;
         core.apply_queue.push(job);
         if is_urgent {
-            core.apply_queue.interrupt();
+            core.apply_queue.wake_thread();
         }
     }
     Ok(false)
@@ -183,10 +183,10 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
 /// Returns the group that must be written before execution continues, if the unwritten apply
 /// batches have reached `UNWRITTEN_BYTES_MAX`.
 fn group_to_write_first(core: &Core) -> Option<u32> {
-    let excluded = core.apply_queue.excluded();
-    let is_full = core.store.open_bytes_excluding(&excluded) >= UNWRITTEN_BYTES_MAX;
+    let suspended = core.apply_queue.suspended();
+    let is_full = core.store.open_batch_bytes_excluding(&suspended) >= UNWRITTEN_BYTES_MAX;
     is_full
-        .then(|| core.store.largest_group_excluding(&excluded))
+        .then(|| core.store.largest_group_excluding(&suspended))
         .flatten()
 }
 
@@ -205,6 +205,6 @@ fn try_write_inline(core: &Core, group: &Arc<Group>) -> bool {
     let Some(_permit) = core.apply_queue.try_write_permit(group.id) else {
         return false;
     };
-    core.store.open_bytes(group.id) <= core.options.inline_bytes_max
+    core.store.open_batch_bytes(group.id) <= core.options.inline_bytes_max
         && write_all(core, std::slice::from_ref(group), true).is_ok()
 }

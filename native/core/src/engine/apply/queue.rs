@@ -40,7 +40,7 @@ struct State {
     is_awake: bool,
     /// Groups whose work is suspended until `resume`, during a snapshot install or a replica
     /// removal.
-    excluded: Vec<u32>,
+    suspended: Vec<u32>,
 }
 
 /// A request to execute a group's entries up to index `to`.
@@ -86,7 +86,7 @@ impl Drop for Permit<'_> {
 
 impl ApplyQueue {
     /// Wakes the apply thread.
-    pub fn interrupt(&self) {
+    pub fn wake_thread(&self) {
         self.state.lock().is_awake = true;
         self.wake.notify_all();
     }
@@ -133,7 +133,7 @@ impl ApplyQueue {
     pub(super) fn push_urgent_write(&self, write: PendingWrite) {
         self.push_write(write);
         self.state.lock().jobs_since_write = JOBS_PER_WRITE_MAX;
-        self.interrupt();
+        self.wake_thread();
     }
 
     /// Requeues writes that have failed `attempts` times, ahead of all other work. No execute job
@@ -154,15 +154,19 @@ impl ApplyQueue {
     pub(super) fn try_execute_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
         let queued = state.jobs.iter().any(|job| job.group.id == group);
-        let busy = queued || state.executing.contains(&group) || state.is_excluded(group);
+        let busy = queued || state.executing.contains(&group) || state.is_suspended(group);
         (!busy).then(|| self.grant_execute(state, group))
     }
 
     /// Returns a permit to write inline, if no other work is running or ready to run.
     pub(super) fn try_write_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
-        let busy = !state.executing.is_empty() || state.is_writing() || state.is_excluded(group);
-        let idle = !busy && state.next_write().or(state.next_job()).is_none();
+        let busy = !state.executing.is_empty() || state.is_writing() || state.is_suspended(group);
+        let idle = !busy
+            && state
+                .next_write_position()
+                .or(state.next_job_position())
+                .is_none();
         idle.then(|| self.grant_write(state, vec![group]))
     }
 
@@ -181,16 +185,16 @@ impl ApplyQueue {
                 self.grant_write(state, writes.iter().map(|write| write.group.id).collect());
             return Some(Work::Write(writes, permit));
         }
-        let at = state.next_job()?;
+        let position = state.next_job_position()?;
         state.jobs_since_write += 1;
-        let job = state.jobs.remove(at)?;
+        let job = state.jobs.remove(position)?;
         let permit = self.grant_execute(state, job.group.id);
         Some(Work::Execute(job, permit))
     }
 
     /// Suspends the group until `resume`; later requests stay queued. Returns false, and does
     /// nothing, if the group has running or queued work or is already suspended.
-    pub(crate) fn exclude(&self, group: u32) -> bool {
+    pub(crate) fn suspend(&self, group: u32) -> bool {
         let state = &mut *self.state.lock();
         let busy = state.executing.contains(&group)
             || state.writing.contains(&group)
@@ -199,21 +203,21 @@ impl ApplyQueue {
                 .pending_writes
                 .iter()
                 .any(|write| write.group.id == group)
-            || state.is_excluded(group);
+            || state.is_suspended(group);
         if !busy {
-            state.excluded.push(group);
+            state.suspended.push(group);
         }
         !busy
     }
 
-    pub(super) fn excluded(&self) -> Vec<u32> {
-        self.state.lock().excluded.clone()
+    pub(super) fn suspended(&self) -> Vec<u32> {
+        self.state.lock().suspended.clone()
     }
 
     /// Undoes `suspend`. Does nothing if the group is not suspended.
-    pub(crate) fn readmit(&self, group: u32) {
+    pub(crate) fn resume(&self, group: u32) {
         let state = &mut *self.state.lock();
-        state.excluded.retain(|excluded| *excluded != group);
+        state.suspended.retain(|other| *other != group);
         self.wake.notify_all();
     }
 
@@ -224,7 +228,7 @@ impl ApplyQueue {
         state.jobs.retain(|job| job.group.id != group);
         state.pending_writes.retain(|write| write.group.id != group);
         drop(state);
-        self.readmit(group);
+        self.resume(group);
     }
 
     fn grant_execute(&self, state: &mut State, group: u32) -> Permit<'_> {
@@ -256,16 +260,16 @@ impl ApplyQueue {
     }
 
     /// Sleeps for `duration` even if new work arrives, because an immediate retry would fail again.
-    pub(super) fn back_off(&self, back_off: Duration, stopped: impl Fn() -> bool) {
-        let deadline = Instant::now() + back_off;
+    pub(super) fn back_off(&self, duration: Duration, stopped: impl Fn() -> bool) {
+        let deadline = Instant::now() + duration;
         let mut state = self.state.lock();
         while !stopped() && !self.wake.wait_until(&mut state, deadline).timed_out() {}
     }
 }
 
 impl State {
-    fn is_excluded(&self, group: u32) -> bool {
-        self.excluded.contains(&group)
+    fn is_suspended(&self, group: u32) -> bool {
+        self.suspended.contains(&group)
     }
 
     fn is_writing(&self) -> bool {
@@ -274,10 +278,12 @@ impl State {
 
     /// Returns true if the next job should run before the next write.
     fn should_execute_next(&self) -> bool {
-        let next = self.next_job().map(|at| &self.jobs[at]);
+        let next = self
+            .next_job_position()
+            .map(|position| &self.jobs[position]);
         let shares_write =
             next.is_some_and(|job| job.write_after) && self.jobs_since_write < JOBS_PER_WRITE_MAX;
-        self.next_write().is_none() || shares_write
+        self.next_write_position().is_none() || shares_write
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from
@@ -288,7 +294,7 @@ impl State {
         let all = std::mem::take(&mut self.pending_writes);
         for write in all {
             let is_duplicate = taken.iter().any(|other| other.group.id == write.group.id);
-            if is_duplicate || self.is_excluded(write.group.id) {
+            if is_duplicate || self.is_suspended(write.group.id) {
                 self.pending_writes.push_back(write);
             } else {
                 taken.push(write);
@@ -297,22 +303,26 @@ impl State {
         taken
     }
 
-    fn next_write(&self) -> Option<usize> {
+    fn next_write_position(&self) -> Option<usize> {
         let mut writes = self.pending_writes.iter();
-        writes.position(|write| !self.is_excluded(write.group.id))
+        writes.position(|write| !self.is_suspended(write.group.id))
     }
 
-    fn next_job(&self) -> Option<usize> {
+    fn next_job_position(&self) -> Option<usize> {
         let mut jobs = self.jobs.iter();
         jobs.position(|job| {
-            !self.is_excluded(job.group.id) && !self.executing.contains(&job.group.id)
+            !self.is_suspended(job.group.id) && !self.executing.contains(&job.group.id)
         })
     }
 
     /// Returns true if the apply thread can make progress. It waits during an inline write, when
     /// the store cannot execute entries that need to read from RocksDB.
     fn has_work(&self) -> bool {
-        !self.is_writing() && self.next_write().or(self.next_job()).is_some()
+        !self.is_writing()
+            && self
+                .next_write_position()
+                .or(self.next_job_position())
+                .is_some()
     }
 }
 

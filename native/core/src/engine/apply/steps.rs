@@ -108,7 +108,7 @@ pub(super) fn write_all(
         group.applied.store(applied.index, Ordering::Release);
     }
     // Increment last, so that a thread that sees the new count also sees the new indexes.
-    core.maintenance.apply_runs.fetch_add(1, Ordering::Release);
+    core.maintenance.apply_count.fetch_add(1, Ordering::Release);
     Ok(())
 }
 
@@ -149,7 +149,7 @@ fn read_and_execute(
 ) -> Result<(AppliedPosition, usize), ApplyError> {
     let group = job.group.id;
     let mode = ApplyMode {
-        results: job.want_results,
+        wants_results: job.want_results,
         no_slowdown: memory_only,
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {

@@ -137,7 +137,7 @@ impl EngineHandle {
     pub fn truncate(&self, group: u32, index: u64) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.group(group)
-                .compactable
+                .compactable_index
                 .fetch_max(index, Ordering::Relaxed);
             core.maintenance.request_compaction(group);
             Ok(())
@@ -163,8 +163,8 @@ impl EngineHandle {
         self.with_healthy_core(|core| {
             core.mark_repaired(group)?;
             core.wal.set_repaired(group).map_err(|error| {
-                let is_full = error.is_resource_exhausted();
-                let code = if is_full {
+                let is_resource_exhausted = error.is_resource_exhausted();
+                let code = if is_resource_exhausted {
                     ErrorCode::DiskFull
                 } else {
                     ErrorCode::Io

@@ -32,12 +32,12 @@ pub struct EngineHandle {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// All submissions up to this WAL sequence number are durable.
-    pub durable: u64,
+    pub durable_seq: u64,
     /// The terms and votes of all submissions up to this WAL sequence number are durable. They are
     /// written ahead of queued records.
-    pub durable_votes: u64,
+    pub durable_hard_state_seq: u64,
     /// The numeric code of the error that stopped the engine. Zero while the engine is healthy.
-    pub failed: u16,
+    pub failure_code: u16,
     pub disk_full: bool,
     /// How long the oldest unfinished sync has been running. Zero if no sync is running.
     pub sync_pending_micros: u64,
@@ -51,8 +51,8 @@ pub struct Progress {
     pub queued_bytes: u64,
     /// The number of completed store writes and snapshot installs. When it changes, an applied
     /// index may have advanced.
-    pub apply_runs: u64,
-    pub flush_runs: u64,
+    pub apply_count: u64,
+    pub flush_count: u64,
     /// The number of groups that splits have created since the engine was opened.
     pub split_count: u64,
 }
@@ -154,7 +154,7 @@ impl EngineHandle {
                     uninitialized: false,
                     ..*identity
                 };
-                let written = initialized.write_io(&*core.fs, &core.dir);
+                let written = initialized.write_with_io_error(&*core.fs, &core.dir);
                 written.map_err(|error| write_error(&core.dir, &error))?;
                 *identity = initialized;
             }
@@ -167,27 +167,27 @@ impl EngineHandle {
     pub fn poll(&self) -> Progress {
         self.completions.arm();
         let progress = self.with_core(|core| {
-            let log = core.wal.progress();
+            let wal_progress = core.wal.progress();
             Ok(Progress {
-                durable: log.durable_seq,
-                durable_votes: log.durable_votes_seq,
-                failed: core.failure().map_or(0, |error| error.code.wire()),
-                disk_full: log.disk_full
+                durable_seq: wal_progress.durable_seq,
+                durable_hard_state_seq: wal_progress.durable_votes_seq,
+                failure_code: core.failure().map_or(0, |error| error.code.wire_code()),
+                disk_full: wal_progress.disk_full
                     || core.store_full.load(Ordering::Relaxed)
-                    || core.is_reserve_short.load(Ordering::Relaxed),
-                sync_pending_micros: log.sync_pending_micros,
+                    || core.is_reserve_below_target.load(Ordering::Relaxed),
+                sync_pending_micros: wal_progress.sync_pending_micros,
                 results_bytes: self.completions.results_bytes() as u64,
                 responses_bytes: self.completions.responses_bytes() as u64,
-                log_bytes: log.bytes,
+                log_bytes: wal_progress.bytes,
                 store_bytes: core.maintenance.store_bytes.load(Ordering::Relaxed),
-                queued_bytes: log.queued_bytes as u64,
-                apply_runs: core.maintenance.apply_runs.load(Ordering::Acquire),
-                flush_runs: core.maintenance.flush_runs.load(Ordering::Relaxed),
+                queued_bytes: wal_progress.queued_bytes as u64,
+                apply_count: core.maintenance.apply_count.load(Ordering::Acquire),
+                flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),
                 split_count: core.split_children.count.load(Ordering::Acquire),
             })
         });
         progress.unwrap_or_else(|error| Progress {
-            failed: error.code.wire(),
+            failure_code: error.code.wire_code(),
             ..Progress::default()
         })
     }

@@ -23,27 +23,27 @@ impl EngineHandle {
     pub fn open_stream(
         &self,
         group: u32,
-        cross_shard_id: u64,
+        cross_shard_snapshot_id: u64,
         tag: u32,
     ) -> Result<(), EngineError> {
         self.submit_snapshot_request(
             SnapshotRequest::OpenStream {
                 group,
-                cross_shard_id,
+                cross_shard_snapshot_id,
             },
             tag,
         )
     }
 
     /// Requests the stream's next bytes. An empty response marks the end of the stream.
-    pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream }, tag)
+    pub fn read_stream(&self, stream_id: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream_id }, tag)
     }
 
     /// Closes the stream and releases its RocksDB snapshot.
-    pub fn close_stream(&self, stream: u32) -> Result<(), EngineError> {
+    pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
         self.with_core(|core| {
-            core.snapshots.close_stream(stream);
+            core.snapshots.close_stream(stream_id);
             Ok(())
         })
     }
@@ -52,7 +52,9 @@ impl EngineHandle {
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
         self.with_core(|core| {
             let catalog = core.snapshots.catalog.lock();
-            Ok(catalog.latest(group).map(|reader| SnapshotInfo::of(reader)))
+            Ok(catalog
+                .latest(group)
+                .map(|reader| SnapshotInfo::from_reader(reader)))
         })
     }
 
@@ -64,7 +66,7 @@ impl EngineHandle {
 
     pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
         self.with_core(|core| {
-            core.snapshots.update(|catalog| catalog.release(id));
+            core.snapshots.update_catalog(|catalog| catalog.release(id));
             Ok(())
         })
     }
@@ -81,7 +83,7 @@ impl EngineHandle {
             let bytes = average_part_bytes(core, id);
             let request = reads::ReadRequest::SnapshotPart {
                 id: *id,
-                number: part_number,
+                part_number,
                 bytes,
             };
             core.read_queue.submit(request, tag, &self.completions);
@@ -94,10 +96,16 @@ impl EngineHandle {
     pub fn receive_snapshot(
         &self,
         group: u32,
-        announced: Announcement,
+        announcement: Announcement,
         tag: u32,
     ) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::BeginReceive { group, announced }, tag)
+        self.submit_snapshot_request(
+            SnapshotRequest::BeginReceive {
+                group,
+                announcement,
+            },
+            tag,
+        )
     }
 
     /// Copies and queues one part of the snapshot that the group is receiving. Responds like
@@ -117,7 +125,7 @@ impl EngineHandle {
         let bytes = bytes.to_vec();
         let request = SnapshotRequest::ReceivePart {
             group,
-            number: part_number,
+            part_number,
             bytes,
         };
         self.submit_snapshot_request(request, tag)
@@ -167,6 +175,6 @@ impl EngineHandle {
 fn average_part_bytes(core: &Core, id: &SnapshotId) -> usize {
     let catalog = core.snapshots.catalog.lock();
     catalog.find(id).map_or(0, |reader| {
-        (reader.bytes() / u64::from(reader.parts().max(1))) as usize
+        (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
     })
 }

@@ -26,7 +26,7 @@ pub enum ReadOutcome {
 
 /// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
 /// bytes.
-const FRAME_HEAD_BYTES: usize = 8;
+const FRAME_HEADER_BYTES: usize = 8;
 
 /// Maximum value bytes that one `read` call examines on the caller's thread (about 2 ms of work). A
 /// batch that needs more goes to the read threads.
@@ -49,7 +49,7 @@ impl EngineHandle {
     /// Wakes the apply thread to start the work that `apply_deferred` has queued.
     pub fn start_deferred_apply(&self) -> Result<(), EngineError> {
         self.with_core(|core| {
-            core.apply_queue.interrupt();
+            core.apply_queue.wake_thread();
             Ok(())
         })
     }
@@ -91,7 +91,7 @@ impl EngineHandle {
             let mut scratch = self.scratch.lock();
             scratch.clear();
             let mut deferred = Vec::new();
-            let mut largest_response = FRAME_HEAD_BYTES;
+            let mut largest_response = FRAME_HEADER_BYTES;
             let mut read_budget = INLINE_READ_BYTES_MAX;
             for frame in Frames(frames) {
                 let start = scratch.len();
@@ -104,7 +104,7 @@ impl EngineHandle {
                     break;
                 }
                 let (tag, batch) = frame?;
-                scratch.resize(start + FRAME_HEAD_BYTES, 0);
+                scratch.resize(start + FRAME_HEADER_BYTES, 0);
                 // `Ok(None)`: served from memory. `Ok(Some(snapshot))`: left to a read thread.
                 let outcome = match &snapshot {
                     None => Err(StoreError::WrongShard),
@@ -119,7 +119,7 @@ impl EngineHandle {
                     }
                 };
                 if !matches!(outcome, Ok(None)) {
-                    scratch.truncate(start + FRAME_HEAD_BYTES);
+                    scratch.truncate(start + FRAME_HEADER_BYTES);
                 }
                 finish_frame(&mut scratch, start, tag);
                 if scratch.len() > out.len() {
@@ -268,8 +268,8 @@ impl EngineHandle {
             {
                 CachedRead::Absent => Ok(-1),
                 CachedRead::NotInMemory => Ok(-2),
-                CachedRead::GetResult if scratch.len() > out.len() => Ok(-3 - scratch.len() as i64),
-                CachedRead::GetResult => {
+                CachedRead::Found if scratch.len() > out.len() => Ok(-3 - scratch.len() as i64),
+                CachedRead::Found => {
                     out[..scratch.len()].copy_from_slice(&scratch);
                     Ok(scratch.len() as i64)
                 }
@@ -345,7 +345,7 @@ impl EngineHandle {
 
 /// Fills in the header of the last frame in `bytes`, which begins at `start`, and pads the frame.
 fn finish_frame(bytes: &mut Vec<u8>, start: usize, tag: u32) {
-    let length = bytes.len() - start - FRAME_HEAD_BYTES;
+    let length = bytes.len() - start - FRAME_HEADER_BYTES;
     bytes.resize(bytes.len().next_multiple_of(8), 0);
     bytes[start..start + 4].copy_from_slice(&(length as u32).to_le_bytes());
     bytes[start + 4..start + 8].copy_from_slice(&tag.to_le_bytes());
@@ -364,16 +364,16 @@ impl<'a> Iterator for Frames<'a> {
         let remaining = std::mem::take(&mut self.0);
         let truncated =
             || EngineError::bad_request("read: a frame extends past the end of the buffer");
-        let Some(head) = remaining.get(..FRAME_HEAD_BYTES) else {
+        let Some(header) = remaining.get(..FRAME_HEADER_BYTES) else {
             return Some(Err(truncated()));
         };
-        let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
-        let tag = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
-        let Some(bytes) = remaining.get(FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + length) else {
+        let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
+        let tag = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
+        let Some(bytes) = remaining.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length) else {
             return Some(Err(truncated()));
         };
         self.0 = remaining
-            .get((FRAME_HEAD_BYTES + length).next_multiple_of(8)..)
+            .get((FRAME_HEADER_BYTES + length).next_multiple_of(8)..)
             .unwrap_or_default();
         Some(Ok((tag, bytes)))
     }

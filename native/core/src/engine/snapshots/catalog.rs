@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{CREATING_SUFFIX, RECEIVING_SUFFIX, scope_of, snapshot_dir_path};
+use super::{CREATING_SUFFIX, RECEIVING_SUFFIX, key_range_of, snapshot_dir_path};
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
 use crate::snapshot::{
@@ -27,7 +27,7 @@ pub struct SnapshotInfo {
     pub id: SnapshotId,
     /// The number of parts in which the file is transferred: the header, each chunk and the
     /// trailer.
-    pub parts: u32,
+    pub part_count: u32,
     /// The size of the file.
     pub bytes: u64,
     /// The replicated clock (log time) at the last entry included, in milliseconds.
@@ -35,7 +35,7 @@ pub struct SnapshotInfo {
     pub next_revision: u64,
     pub conf_index: u64,
     pub conf: Vec<u8>,
-    pub scope: KeyRange,
+    pub key_range: KeyRange,
 }
 
 /// The complete snapshots, and the files waiting to be deleted. No disk I/O happens while its lock
@@ -234,20 +234,20 @@ impl Entry {
 }
 
 impl SnapshotInfo {
-    pub fn of(reader: &Reader) -> SnapshotInfo {
+    pub fn from_reader(reader: &Reader) -> SnapshotInfo {
         let header = reader.header();
         SnapshotInfo {
             group: header.group,
             index: header.index,
             term: header.term,
             id: header.id,
-            parts: reader.parts(),
+            part_count: reader.part_count(),
             bytes: reader.bytes(),
             time: header.time,
             next_revision: header.next_revision,
             conf_index: header.conf_index,
             conf: header.conf.clone(),
-            scope: scope_of(header),
+            key_range: key_range_of(header),
         }
     }
 }

@@ -134,7 +134,7 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     let KeyRange { start, end, system } = export.key_range().clone();
     Header {
         bootstrap_id: identity.bootstrap_id,
-        cluster: applied.cluster_id,
+        cluster_id: applied.cluster_id,
         group,
         id: generate_id(core, identity.uid, applied.index, sequence),
         index: applied.index,
@@ -167,7 +167,7 @@ fn write_next_chunk(task: &mut CreateTask) -> Result<bool, EngineError> {
     let writer = &mut task.writer;
     let is_done = task
         .export
-        .rows(&mut |key, value| writer.add_row(key, value))
+        .visit_rows(&mut |key, value| writer.add_row(key, value))
         .map_err(|e| store_error(&e))?;
     task.writer.end_chunk().map_err(|e| snapshot_error(&e))?;
     Ok(is_done)

@@ -29,7 +29,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::log_base::{applied_of, scope_of, submit_log_base};
+use super::log_base::{applied_position_of, key_range_of, submit_log_base};
 use super::{
     Responder, StepOutcome, Task, Worker, busy_error, is_unreadable, snapshot_error, snapshot_path,
 };
@@ -131,7 +131,7 @@ fn prepare(
         group,
         base: LogBase {
             next_revision: header.next_revision,
-            ..LogBase::after(&applied_of(header), conf)
+            ..LogBase::after(&applied_position_of(header), conf)
         },
         reader,
         staged: core.store.create_staged_state(),
@@ -147,7 +147,7 @@ fn prepare(
 fn handle_read_error(core: &Core, key: SnapshotKey, error: &SnapshotError) -> EngineError {
     if is_unreadable(error) {
         core.snapshots
-            .update(|catalog| catalog.drop_damaged_by_key(key));
+            .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
     }
     snapshot_error(error)
 }
@@ -204,7 +204,7 @@ pub(super) fn step(
             StepOutcome::Progress
         }
         Err(error) => {
-            core.apply_queue.readmit(task.group);
+            core.apply_queue.resume(task.group);
             match task.stage {
                 Stage::LoadRows { .. } | Stage::SuspendApply => {
                     core.store.discard_staged_state(task.staged)
@@ -257,7 +257,7 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             return Ok(Some(StepOutcome::Wrote(bytes)));
         }
         Stage::SuspendApply => {
-            if !core.apply_queue.exclude(group) {
+            if !core.apply_queue.suspend(group) {
                 return Ok(Some(StepOutcome::RetryLater));
             }
             reject_if_stale(core, group, base.index)?;
@@ -265,11 +265,11 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
         }
         Stage::Activate => {
             let header = reader.header();
-            let (scope, applied) = (scope_of(header), applied_of(header));
+            let (key_range, applied) = (key_range_of(header), applied_position_of(header));
             let encoded_base = base.encode();
-            let activated = core
-                .store
-                .install_state(group, staged, scope, applied, &encoded_base);
+            let activated =
+                core.store
+                    .install_state(group, staged, key_range, applied, &encoded_base);
             if let Err(error) = activated {
                 return retry_if_disk_full(core, &error);
             }
@@ -309,14 +309,14 @@ fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutc
 fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
     let log = core.wal.group(group);
     core.group(group).reset_to_snapshot(
-        &applied_of(header),
+        &applied_position_of(header),
         base.conf(),
         log.map_or(0, |log| log.last_index),
     );
     core.set_store_full(false);
-    core.apply_queue.readmit(group);
+    core.apply_queue.resume(group);
     core.maintenance.request_compaction(group);
-    core.maintenance.apply_runs.fetch_add(1, Ordering::Relaxed);
+    core.maintenance.apply_count.fetch_add(1, Ordering::Relaxed);
 }
 
 fn install_error(base: &LogBase, error: &EngineError) -> EngineError {

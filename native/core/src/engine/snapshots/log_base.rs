@@ -69,18 +69,18 @@ pub(in crate::engine) fn apply_pending_log_bases(
 }
 
 /// Returns the applied position that results from installing the snapshot.
-pub(in crate::engine) fn applied_of(header: &Header) -> AppliedPosition {
+pub(in crate::engine) fn applied_position_of(header: &Header) -> AppliedPosition {
     AppliedPosition {
         index: header.index,
         term: header.term,
         time: header.time,
         revision: header.revision,
-        cluster_id: header.cluster,
+        cluster_id: header.cluster_id,
     }
 }
 
 /// Returns the snapshot's key range.
-pub(in crate::engine) fn scope_of(header: &Header) -> KeyRange {
+pub(in crate::engine) fn key_range_of(header: &Header) -> KeyRange {
     KeyRange {
         start: header.start.clone(),
         end: header.end.clone(),

@@ -36,7 +36,9 @@ use parking_lot::{Condvar, Mutex};
 pub(super) use self::backup::find_backup_defect;
 pub(super) use self::catalog::Catalog;
 pub use self::catalog::SnapshotInfo;
-pub(super) use self::log_base::{applied_of, apply_pending_log_bases, scope_of, submit_log_base};
+pub(super) use self::log_base::{
+    applied_position_of, apply_pending_log_bases, key_range_of, submit_log_base,
+};
 pub(super) use self::remove::remove_snapshot_files;
 use self::worker::{StepOutcome, Task, Worker};
 pub(crate) use self::worker::{run, step};
@@ -59,15 +61,21 @@ pub(crate) enum SnapshotRequest {
     Create { group: u32 },
     /// Opens a backup stream over a cross-shard snapshot (a point-in-time view of several shards),
     /// or over the applied state if `cross_shard_snapshot_id` is 0.
-    OpenStream { group: u32, cross_shard_id: u64 },
+    OpenStream {
+        group: u32,
+        cross_shard_snapshot_id: u64,
+    },
     /// Reads the next bytes of a stream.
-    ReadStream { stream: u32 },
+    ReadStream { stream_id: u32 },
     /// Starts or resumes receiving a snapshot.
-    BeginReceive { group: u32, announced: Announcement },
+    BeginReceive {
+        group: u32,
+        announcement: Announcement,
+    },
     /// Delivers one part (header, chunk or trailer) of the snapshot that is being received.
     ReceivePart {
         group: u32,
-        number: u32,
+        part_number: u32,
         bytes: Vec<u8>,
     },
     /// Installs a received snapshot. `conf` overrides the snapshot's configuration.
@@ -130,7 +138,7 @@ pub(crate) struct SnapshotManager {
 }
 
 impl SnapshotManager {
-    pub fn interrupt(&self) {
+    pub fn wake_thread(&self) {
         let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
@@ -143,8 +151,8 @@ impl SnapshotManager {
     }
 
     /// Updates the catalog, and schedules the deletion of the files that it drops.
-    pub fn update(&self, update: impl FnOnce(&mut Catalog)) {
-        update(&mut self.catalog.lock());
+    pub fn update_catalog(&self, change: impl FnOnce(&mut Catalog)) {
+        change(&mut self.catalog.lock());
         self.jobs.lock().push_back(Job::DeleteFiles);
         self.wake.notify_all();
     }
@@ -166,8 +174,8 @@ impl SnapshotManager {
     }
 
     /// Schedules closing a stream, which releases its RocksDB snapshot.
-    pub fn close_stream(&self, stream: u32) {
-        self.jobs.lock().push_back(Job::CloseStream(stream));
+    pub fn close_stream(&self, stream_id: u32) {
+        self.jobs.lock().push_back(Job::CloseStream(stream_id));
         self.wake.notify_all();
     }
 
@@ -234,7 +242,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 pub(super) fn read_part(
     core: &Core,
     id: &SnapshotId,
-    number: u32,
+    part_number: u32,
     out: &mut Vec<u8>,
 ) -> Result<(), EngineError> {
     let reader = core.snapshots.catalog.lock().find(id).cloned();
@@ -244,9 +252,10 @@ pub(super) fn read_part(
             "the snapshot no longer exists",
         ));
     };
-    reader.read_part(number, out).map_err(|error| {
+    reader.read_part(part_number, out).map_err(|error| {
         if is_unreadable(&error) {
-            core.snapshots.update(|catalog| catalog.drop_damaged(id));
+            core.snapshots
+                .update_catalog(|catalog| catalog.drop_damaged(id));
         }
         snapshot_error(&error)
     })
@@ -276,14 +285,12 @@ pub(super) fn snapshot_error(error: &SnapshotError) -> EngineError {
     };
     let converted = EngineError::new(code, error.to_string());
     match error {
-        SnapshotError::Damaged {
-            file: snapshot_path,
-            offset,
-            ..
-        } => converted.with_cause(Cause::SnapshotDamaged {
-            file: snapshot_path.clone(),
-            offset: *offset,
-        }),
+        SnapshotError::Damaged { file, offset, .. } => {
+            converted.with_cause(Cause::SnapshotDamaged {
+                file: file.clone(),
+                offset: *offset,
+            })
+        }
         _ => converted,
     }
 }

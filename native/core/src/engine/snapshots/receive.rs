@@ -23,36 +23,41 @@ pub(super) fn begin(
     core: &Core,
     worker: &mut Worker,
     group: u32,
-    announced: Announcement,
+    announcement: Announcement,
 ) -> Result<NextPartNumber, EngineError> {
-    let existing = core.snapshots.catalog.lock().find(&announced.id).cloned();
+    let existing = core
+        .snapshots
+        .catalog
+        .lock()
+        .find(&announcement.id)
+        .cloned();
     if let Some(existing) = existing {
         let header = existing.header();
         let is_same = (
             header.group,
             header.index,
             header.term,
-            existing.parts(),
+            existing.part_count(),
             existing.bytes(),
         ) == (
             group,
-            announced.index,
-            announced.term,
-            announced.parts,
-            announced.bytes,
+            announcement.index,
+            announcement.term,
+            announcement.part_count,
+            announcement.bytes,
         );
         return match is_same {
-            true => Ok(announced.parts.to_le_bytes()),
+            true => Ok(announcement.part_count.to_le_bytes()),
             false => Err(EngineError::bad_request(
                 "a different snapshot with this id already exists",
             )),
         };
     }
     let applied = core.store.applied(group).index;
-    if announced.index <= applied {
+    if announcement.index <= applied {
         return Err(EngineError::bad_request(format!(
             "the snapshot at index {} is obsolete: index {applied} is already applied",
-            announced.index
+            announcement.index
         )));
     }
     worker.receiving.remove(&group);
@@ -61,17 +66,17 @@ pub(super) fn begin(
     core.fs
         .create_dir(&snapshot_dir)
         .map_err(|e| io_error(&snapshot_dir, &e))?;
-    let path = snapshot_path(&core.dir, (group, announced.index, announced.term));
+    let path = snapshot_path(&core.dir, (group, announcement.index, announcement.term));
     let partial_path = with_suffix(&path, RECEIVING_SUFFIX);
     remove_other_partial_files(core, group, &partial_path)?;
-    let receiver = Receiver::begin(&*core.fs, &path, &partial_path, announced, &mut |(
+    let receiver = Receiver::begin(&*core.fs, &path, &partial_path, announcement, &mut |(
         key,
         value,
     )| {
         Store::is_valid_row(key, value)
     });
     let receiver = receiver.map_err(|e| snapshot_error(&e))?;
-    let in_progress = (receiver.announced().index, partial_path);
+    let in_progress = (receiver.announcement().index, partial_path);
     core.snapshots.receiving.lock().insert(group, in_progress);
     finish_or_keep(core, worker, group, receiver)
 }
@@ -112,13 +117,13 @@ pub(super) fn receive_part(
     core: &Core,
     worker: &mut Worker,
     group: u32,
-    (number, bytes): (u32, &[u8]),
+    (part_number, bytes): (u32, &[u8]),
 ) -> Result<NextPartNumber, EngineError> {
     let Some(mut receiver) = worker.receiving.remove(&group) else {
         return Err(EngineError::bad_request("no snapshot is being received"));
     };
     let fs = &*core.fs;
-    match receiver.part(fs, number, bytes, &mut |(key, value)| {
+    match receiver.receive_part(fs, part_number, bytes, &mut |(key, value)| {
         Store::is_valid_row(key, value)
     }) {
         Ok(()) => finish_or_keep(core, worker, group, receiver),
@@ -146,7 +151,7 @@ fn finish_or_keep(
 ) -> Result<NextPartNumber, EngineError> {
     let next = receiver.next_part();
     if receiver.is_done() {
-        let Announcement { index, term, .. } = *receiver.announced();
+        let Announcement { index, term, .. } = *receiver.announcement();
         let reader = Reader::open(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
             .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);

@@ -95,7 +95,7 @@ fn advance(
 ) -> Result<Option<StepOutcome>, EngineError> {
     let group = task.group;
     task.stage = match task.stage {
-        Stage::SuspendApply if !core.apply_queue.exclude(group) => {
+        Stage::SuspendApply if !core.apply_queue.suspend(group) => {
             return Ok(Some(StepOutcome::RetryLater));
         }
         Stage::SuspendApply => {

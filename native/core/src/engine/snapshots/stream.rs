@@ -25,7 +25,7 @@ pub(super) struct Stream {
     id: u32,
     /// The completion queues of the engine handle that reads the stream. They show when that handle
     /// has been released.
-    reader: Arc<CompletionQueues>,
+    completions: Arc<CompletionQueues>,
     /// The encoded header, until it has been read.
     header: Option<Vec<u8>>,
     /// `None` once all parts have been read.
@@ -38,20 +38,20 @@ pub(super) fn open(
     core: &Core,
     worker: &mut Worker,
     group: u32,
-    cross_shard_id: u64,
-    reader: Arc<CompletionQueues>,
+    cross_shard_snapshot_id: u64,
+    completions: Arc<CompletionQueues>,
 ) -> Result<[u8; 4], EngineError> {
-    if cross_shard_id == 0 && worker.is_installing(group) {
+    if cross_shard_snapshot_id == 0 && worker.is_installing(group) {
         return Err(busy_error("a snapshot is being installed"));
     }
     if worker.streams.len() >= STREAMS_MAX {
         return Err(busy_error("too many backups are in progress; retry later"));
     }
-    let export = match cross_shard_id {
+    let export = match cross_shard_snapshot_id {
         0 => export(core, group)?,
         _ => core
             .store
-            .export_cross_shard_snapshot(cross_shard_id, group)
+            .export_cross_shard_snapshot(cross_shard_snapshot_id, group)
             .ok_or_else(backup_aborted)?,
     };
     let header = build_header(core, group, &export, worker.started_count);
@@ -61,7 +61,7 @@ pub(super) fn open(
     let id = worker.started_count as u32;
     worker.streams.push(Stream {
         id,
-        reader,
+        completions,
         header: Some(bytes),
         remaining: Some((export, encoder)),
     });
@@ -82,7 +82,7 @@ pub(super) fn read_next(worker: &mut Worker, id: u32) -> Result<Vec<u8>, EngineE
     };
     let mut bytes = Vec::new();
     let is_done = export
-        .rows(&mut |key, value| encoder.add_row(key, value))
+        .visit_rows(&mut |key, value| encoder.add_row(key, value))
         .map_err(|e| store_error(&e))?;
     if is_done {
         encoder.finish(&mut bytes);
@@ -106,5 +106,7 @@ pub(super) fn close(worker: &mut Worker, id: u32) {
 
 /// Closes the streams of engine handles that have been released.
 pub(super) fn close_abandoned(worker: &mut Worker) {
-    worker.streams.retain(|stream| !stream.reader.is_detached());
+    worker
+        .streams
+        .retain(|stream| !stream.completions.is_detached());
 }

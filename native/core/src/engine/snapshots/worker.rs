@@ -175,28 +175,31 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
         SnapshotRequest::Create { group } => create::begin(core, worker, group, responder),
         SnapshotRequest::OpenStream {
             group,
-            cross_shard_id,
+            cross_shard_snapshot_id,
         } => {
             let opened = stream::open(
                 core,
                 worker,
                 group,
-                cross_shard_id,
+                cross_shard_snapshot_id,
                 responder.completions.clone(),
             );
             responder.respond(opened.as_ref().map(|stream_id| &stream_id[..]));
         }
-        SnapshotRequest::ReadStream { stream } => {
+        SnapshotRequest::ReadStream { stream_id: stream } => {
             let bytes = stream::read_next(worker, stream);
             responder.respond(bytes.as_ref().map(|bytes| &bytes[..]));
         }
-        SnapshotRequest::BeginReceive { group, announced } => {
+        SnapshotRequest::BeginReceive {
+            group,
+            announcement: announced,
+        } => {
             let next = receive::begin(core, worker, group, announced);
             responder.respond(next.as_ref().map(|next| &next[..]));
         }
         SnapshotRequest::ReceivePart {
             group,
-            number,
+            part_number: number,
             bytes,
         } => {
             let next = receive::receive_part(core, worker, group, (number, &bytes));

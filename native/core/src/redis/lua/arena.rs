@@ -35,7 +35,7 @@ pub(super) struct ArenaImage {
 ///
 /// # Safety
 /// `address` must be null, or the start of a range that the caller owns and no longer uses.
-unsafe fn map(address: *mut u8, bytes: usize, protection: i32) -> *mut u8 {
+unsafe fn map_zero_pages(address: *mut u8, bytes: usize, protection: i32) -> *mut u8 {
     let fixed = if address.is_null() {
         0
     } else {
@@ -55,14 +55,14 @@ impl Arena {
     pub(super) fn new() -> Arena {
         // SAFETY: all three ranges are within the range that is reserved here.
         let base = unsafe {
-            let reserved = map(null_mut(), ARENA_ALIGN + ARENA_BYTES, libc::PROT_NONE);
+            let reserved = map_zero_pages(null_mut(), ARENA_ALIGN + ARENA_BYTES, libc::PROT_NONE);
             let padding = reserved.addr().next_multiple_of(ARENA_ALIGN) - reserved.addr();
             libc::munmap(reserved.cast(), padding);
             libc::munmap(
                 reserved.add(padding + ARENA_BYTES).cast(),
                 ARENA_ALIGN - padding,
             );
-            map(
+            map_zero_pages(
                 reserved.add(padding),
                 ARENA_BYTES,
                 libc::PROT_READ | libc::PROT_WRITE,
@@ -125,7 +125,7 @@ impl Arena {
     pub(super) unsafe fn trim(&mut self) {
         if self.usage.bytes > RETAINED_BYTES_MAX {
             // SAFETY: the arena owns this range.
-            unsafe { map(self.base, ARENA_BYTES, libc::PROT_READ | libc::PROT_WRITE) };
+            unsafe { map_zero_pages(self.base, ARENA_BYTES, libc::PROT_READ | libc::PROT_WRITE) };
             self.usage = Usage::default();
         }
     }

@@ -3,7 +3,7 @@
 
 use serde_json::Value as Json;
 
-use super::{RedisResult, ScriptHost, Value, items, script_error};
+use super::{RedisResult, ScriptHost, Value, array_items, script_error};
 
 /// The cost of encoding or decoding one byte of JSON.
 const BYTE_COST: usize = 16;
@@ -60,7 +60,7 @@ fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) ->
         Some(max_index) if max_index > (2 * pairs.len()).max(10) => {
             script_error("Cannot serialise table: excessively sparse array")
         }
-        Some(max_index @ 1..) => items(pairs, max_index)
+        Some(max_index @ 1..) => array_items(pairs, max_index)
             .iter()
             .map(|item| lua_to_json(host, item.unwrap_or(&Value::Nil)))
             .collect(),

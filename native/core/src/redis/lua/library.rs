@@ -37,9 +37,9 @@ pub(in crate::redis) fn call_library(
         (b"encode", [value]) => Value::text(json::encode(host, value)?),
         (b"decode", [Text(text)]) => json::decode(host, text)?,
         _ => {
-            let numbers: Option<Vec<f64>> = args.iter().map(number).collect();
-            let result =
-                numbers.and_then(|numbers| math(name, &numbers).or_else(|| bit(name, &numbers)));
+            let numbers: Option<Vec<f64>> = args.iter().map(to_number).collect();
+            let result = numbers
+                .and_then(|numbers| call_math(name, &numbers).or_else(|| call_bit(name, &numbers)));
             result.map_or_else(|| script_error(BAD_ARGUMENTS), |number| Ok(Number(number)))?
         }
     };
@@ -48,7 +48,7 @@ pub(in crate::redis) fn call_library(
 
 /// Converts a number or a numeric string. Rejects long strings, so that the work stays within the
 /// cost that was already charged for the value.
-fn number(value: &Value<'_>) -> Option<f64> {
+fn to_number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),
         Value::Text(text) if text.len() <= VALUE_COST => {
@@ -60,7 +60,7 @@ fn number(value: &Value<'_>) -> Option<f64> {
 
 /// Evaluates a `math` function with the `libm` crate. Results of the C library differ in the last
 /// bit between platforms.
-fn math(name: &[u8], args: &[f64]) -> Option<f64> {
+fn call_math(name: &[u8], args: &[f64]) -> Option<f64> {
     let x = *args.first()?;
     Some(match name {
         b"acos" => libm::acos(x),
@@ -82,7 +82,7 @@ fn math(name: &[u8], args: &[f64]) -> Option<f64> {
 }
 
 /// Evaluates a function of the `bit` library (LuaBitOp) on 32-bit integers.
-fn bit(name: &[u8], args: &[f64]) -> Option<f64> {
+fn call_bit(name: &[u8], args: &[f64]) -> Option<f64> {
     let mut operands = args
         .iter()
         .map(|number| number.round_ties_even() as i64 as u32);

@@ -5,8 +5,8 @@
 use std::ffi::c_void;
 
 /// Called when enough cost has accumulated. Returning false aborts the script.
-type ChargeFn = unsafe extern "C" fn(payer: *mut c_void) -> bool;
-type WorkFn = unsafe extern "C-unwind" fn(worker: *mut c_void);
+type ChargeFn = unsafe extern "C" fn(context: *mut c_void) -> bool;
+type WorkFn = unsafe extern "C-unwind" fn(context: *mut c_void);
 
 unsafe extern "C-unwind" {
     /// Returns the cost that this thread has accumulated, and resets it to zero.
@@ -36,10 +36,10 @@ pub(super) unsafe fn run(
     charge: ChargeFn,
     charge_context: *mut c_void,
 ) {
-    unsafe extern "C-unwind" fn enter(work: *mut c_void) {
+    unsafe extern "C-unwind" fn call_work(work: *mut c_void) {
         // SAFETY: `run` passes a pointer to its `work` argument.
         unsafe { (*work.cast::<&mut dyn FnMut()>())() }
     }
     // SAFETY: both pointers are used only during this call.
-    unsafe { eraft_meter_run(enter, (&raw mut work).cast(), charge, charge_context) }
+    unsafe { eraft_meter_run(call_work, (&raw mut work).cast(), charge, charge_context) }
 }

@@ -24,7 +24,7 @@ mod value;
 use super::{RedisError, RedisResult};
 pub(super) use library::{call_library, sha1};
 pub(super) use sandbox::{check_compiles, run, startup_cost};
-pub(super) use value::{VALUE_COST, Value, items};
+pub(super) use value::{VALUE_COST, Value, array_items};
 
 /// The interpreter's interface to the rest of eraft.
 pub(super) trait ScriptHost {

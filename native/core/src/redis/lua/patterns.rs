@@ -90,12 +90,12 @@ impl Matcher<'_> {
                 [] => return Ok(Some(position)),
                 [b'$'] => return Ok((position == self.text.len()).then_some(position)),
                 [b'(', b')', rest @ ..] => {
-                    return self.open(Capture::Position(position), position, rest, depth);
+                    return self.open_capture(Capture::Position(position), position, rest, depth);
                 }
                 [b'(', rest @ ..] => {
-                    return self.open(Capture::Open(position), position, rest, depth);
+                    return self.open_capture(Capture::Open(position), position, rest, depth);
                 }
-                [b')', rest @ ..] => return self.close(position, rest, depth),
+                [b')', rest @ ..] => return self.close_capture(position, rest, depth),
                 [b'%', b'b', open, close, rest @ ..] => {
                     (self.match_balanced(position, *open, *close)?, rest)
                 }
@@ -144,13 +144,13 @@ impl Matcher<'_> {
     /// Splits `pattern` into its first single-byte item (a literal, class or set) and the
     /// remainder.
     fn split_first_item<'p>(&mut self, pattern: &'p [u8]) -> RedisResult<(&'p [u8], &'p [u8])> {
-        let width = |position: usize| 1 + usize::from(pattern.get(position) == Some(&b'%'));
-        let mut end = width(0);
+        let element_len = |position: usize| 1 + usize::from(pattern.get(position) == Some(&b'%'));
+        let mut end = element_len(0);
         if pattern[0] == b'[' {
             end += usize::from(pattern.get(1) == Some(&b'^'));
-            end += width(end); // the first member of a set may be `]`
+            end += element_len(end); // the first member of a set may be `]`
             while pattern.get(end).is_some_and(|&byte| byte != b']') {
-                end += width(end);
+                end += element_len(end);
             }
             end += 1;
             self.host.charge(2 * end)?;
@@ -233,7 +233,7 @@ impl Matcher<'_> {
         Ok(inner_len.map(|inner_len| position + inner_len + 2))
     }
 
-    fn open(
+    fn open_capture(
         &mut self,
         capture: Capture,
         position: usize,
@@ -251,7 +251,7 @@ impl Matcher<'_> {
         Ok(end)
     }
 
-    fn close(&mut self, position: usize, rest: &[u8], depth: usize) -> MatchResult {
+    fn close_capture(&mut self, position: usize, rest: &[u8], depth: usize) -> MatchResult {
         let last = self
             .captures
             .iter()

@@ -55,7 +55,7 @@ pub(in crate::redis) fn run(code: &[u8], host: &mut dyn ScriptHost) -> RedisResu
 struct Sandbox {
     lua: *mut lua_State,
     /// Owned by the sandbox. The interpreter holds the same pointer as its allocator's user data.
-    shared: *mut CallbackState,
+    callback_state: *mut CallbackState,
     /// The arena after the prelude has run, with the prelude's `main` function on the stack.
     initial_image: ArenaImage,
     /// The cache of compiled scripts, keyed by source code. Each value is an image with the
@@ -83,7 +83,7 @@ struct RunningScript<'h> {
 
 impl Sandbox {
     fn new() -> Sandbox {
-        let shared = Box::into_raw(Box::new(CallbackState {
+        let callback_state = Box::into_raw(Box::new(CallbackState {
             arena: Arena::new(),
             results: Vec::new(),
             running: null_mut(),
@@ -91,7 +91,7 @@ impl Sandbox {
         // SAFETY: `callback_state` lives as long as the interpreter. The unprotected calls can fail
         // only by running out of memory, and the arena is empty.
         unsafe {
-            let lua = lua_newstate(allocate, shared.cast());
+            let lua = lua_newstate(allocate, callback_state.cast());
             lua_gc(lua, LUA_GCSTOP, 0);
             lua_checkstack(lua, 3 * DEPTH_MAX); // grow the stack once, not in every script
             for open_library in [
@@ -108,10 +108,10 @@ impl Sandbox {
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
             assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the Lua prelude failed");
-            let initial_image = (*shared).arena.image();
+            let initial_image = (*callback_state).arena.image();
             Sandbox {
                 lua,
-                shared,
+                callback_state,
                 initial_image,
                 compiled: HashMap::new(),
                 compiled_bytes: 0,
@@ -130,10 +130,10 @@ impl Sandbox {
         // a protected call, and leaves a string on the stack if it fails.
         unsafe {
             if let Some((image, cost)) = self.compiled.get(code) {
-                (*self.shared).arena.restore(image);
+                (*self.callback_state).arena.restore(image);
                 return host.charge(*cost);
             }
-            (*self.shared).arena.restore(&self.initial_image);
+            (*self.callback_state).arena.restore(&self.initial_image);
             let (status, cost) =
                 self.run_metered(host, |lua| compile(lua, code, c"@user_script"))?;
             if status != 0 {
@@ -143,9 +143,9 @@ impl Sandbox {
             if self.compiled_bytes > COMPILED_BYTES_MAX {
                 (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
             }
-            self.compiled_bytes += code.len() + (*self.shared).arena.used_bytes();
+            self.compiled_bytes += code.len() + (*self.callback_state).arena.used_bytes();
             self.compiled
-                .insert(code.to_vec(), ((*self.shared).arena.image(), cost));
+                .insert(code.to_vec(), ((*self.callback_state).arena.image(), cost));
         }
         Ok(())
     }
@@ -156,8 +156,8 @@ impl Sandbox {
         // `load`, which restores the arena.
         let (status, _) = unsafe {
             let outcome = self.run_metered(host, |lua| lua_pcall(lua, 1, 0, 0));
-            (*self.shared).results.clear();
-            (*self.shared).arena.trim();
+            (*self.callback_state).results.clear();
+            (*self.callback_state).arena.trim();
             outcome?
         };
         // `main` catches all script errors, so a failure here means that a resource limit was
@@ -175,7 +175,7 @@ impl Sandbox {
         host: &mut dyn ScriptHost,
         work: impl Fn(*mut lua_State) -> i32,
     ) -> RedisResult<(i32, usize)> {
-        let (mut status, shared) = (0, self.shared);
+        let (mut status, callback_state) = (0, self.callback_state);
         let mut running = RunningScript {
             host,
             charged_bytes: 0,
@@ -185,19 +185,19 @@ impl Sandbox {
         // SAFETY: the callbacks run only within this block, which does not access `running` while
         // they do.
         unsafe {
-            running.charged_bytes = (*shared).arena.used_bytes();
-            (*shared).running = (&raw mut running).cast();
+            running.charged_bytes = (*callback_state).arena.used_bytes();
+            (*callback_state).running = (&raw mut running).cast();
             meter::run(
                 &mut || status = work(self.lua),
                 charge_callback,
-                shared.cast(),
+                callback_state.cast(),
             );
-            charge_callback(shared.cast()); // charge the remaining cost
-            (*shared).running = null_mut();
+            charge_callback(callback_state.cast()); // charge the remaining cost
+            (*callback_state).running = null_mut();
         }
         match running.abort_reason {
             Some(Err(panic)) => resume_unwind(panic),
-            Some(Ok(fault)) => Err(fault),
+            Some(Ok(error)) => Err(error),
             None => Ok((status, running.cost)),
         }
     }
@@ -207,7 +207,7 @@ impl Drop for Sandbox {
     fn drop(&mut self) {
         // SAFETY: the pointer came from `Box::into_raw`. The interpreter owns nothing outside the
         // arena, so `lua_close` is not needed.
-        drop(unsafe { Box::from_raw(self.shared) });
+        drop(unsafe { Box::from_raw(self.callback_state) });
     }
 }
 
@@ -234,7 +234,7 @@ impl RunningScript<'_> {
             self.abort_reason = match outcome {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(RedisError::Error(message))) => return Err(message),
-                Ok(Err(fault)) => Some(Ok(fault)),
+                Ok(Err(error)) => Some(Ok(error)),
                 Err(panic) => Some(Err(panic)),
             };
         }
@@ -249,7 +249,7 @@ unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
 }
 
 unsafe extern "C" fn allocate(
-    shared: *mut c_void,
+    callback_state: *mut c_void,
     block: *mut c_void,
     old_size: usize,
     new_size: usize,
@@ -257,32 +257,40 @@ unsafe extern "C" fn allocate(
     // SAFETY: `callback_state` is the pointer that was passed to `lua_newstate`. The arena is never
     // borrowed across a call that allocates.
     unsafe {
-        (*shared.cast::<CallbackState>())
+        (*callback_state.cast::<CallbackState>())
             .arena
             .resize(block.cast(), old_size, new_size)
             .cast()
     }
 }
 
-unsafe extern "C" fn charge_callback(shared: *mut c_void) -> bool {
-    let shared = shared.cast::<CallbackState>();
+unsafe extern "C" fn charge_callback(callback_state: *mut c_void) -> bool {
+    let callback_state = callback_state.cast::<CallbackState>();
     // SAFETY: this runs only within `Sandbox::run_metered`. `dispatch_host_call`, the only other
     // user of `running`, sets the pointer to null while it uses it.
     unsafe {
-        let running = (*shared).running.cast::<RunningScript<'_>>().as_mut();
-        running.is_none_or(|running| running.charge_and_run(&(*shared).arena, |_| Ok(())).is_ok())
+        let running = (*callback_state)
+            .running
+            .cast::<RunningScript<'_>>()
+            .as_mut();
+        running.is_none_or(|running| {
+            running
+                .charge_and_run(&(*callback_state).arena, |_| Ok(()))
+                .is_ok()
+        })
     }
 }
 
 /// Calls the host with the arguments on the Lua stack, and stores its return values in `results`.
 /// On failure, stores the error message there and returns false. Never exits by `longjmp`.
-unsafe fn dispatch_host_call(lua: *mut lua_State, shared: *mut CallbackState) -> bool {
+unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackState) -> bool {
     // SAFETY: reading values allocates nothing in Lua, and `charge_callback` never aborts while
     // `running` is null. The borrowed values do not outlive this call.
     unsafe {
-        let running = replace(&mut (*shared).running, null_mut());
-        let outcome =
-            (*running.cast::<RunningScript<'_>>()).charge_and_run(&(*shared).arena, |host| {
+        let running = replace(&mut (*callback_state).running, null_mut());
+        let outcome = (*running.cast::<RunningScript<'_>>()).charge_and_run(
+            &(*callback_state).arena,
+            |host| {
                 let read = |stack_index| Value::read(lua, stack_index, DEPTH_MAX, host);
                 match &(1..=lua_gettop(lua))
                     .map(read)
@@ -291,10 +299,11 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, shared: *mut CallbackState) ->
                     [Value::Text(name), args @ ..] => host.call(name, args),
                     _ => script_error("no such function"),
                 }
-            });
-        (*shared).running = running;
+            },
+        );
+        (*callback_state).running = running;
         let succeeded = outcome.is_ok();
-        (*shared).results = outcome.unwrap_or_else(|message| vec![Value::text(message)]);
+        (*callback_state).results = outcome.unwrap_or_else(|message| vec![Value::text(message)]);
         succeeded
     }
 }
@@ -304,12 +313,12 @@ unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
     // first. No local value has a destructor.
     unsafe {
         luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
-        let mut shared = null_mut();
-        lua_getallocf(lua, &mut shared);
-        let shared = shared.cast::<CallbackState>();
-        let succeeded = dispatch_host_call(lua, shared);
+        let mut callback_state = null_mut();
+        lua_getallocf(lua, &mut callback_state);
+        let callback_state = callback_state.cast::<CallbackState>();
+        let succeeded = dispatch_host_call(lua, callback_state);
         meter::charge_pending(); // does not return if the script was aborted
-        let results = &(*shared).results;
+        let results = &(*callback_state).results;
         for result in results {
             result.push(lua);
         }

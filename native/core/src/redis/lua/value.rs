@@ -67,7 +67,7 @@ impl<'l> Value<'l> {
     pub(super) unsafe fn read(
         lua: *mut lua_State,
         stack_index: i32,
-        depth: i32,
+        remaining_depth: i32,
         host: &mut dyn ScriptHost,
     ) -> RedisResult<Value<'l>> {
         host.charge(VALUE_COST + meter::take_cost())?;
@@ -87,14 +87,15 @@ impl<'l> Value<'l> {
                         length,
                     )))
                 }
-                LUA_TTABLE if depth == 0 => Value::TooDeep,
+                LUA_TTABLE if remaining_depth == 0 => Value::TooDeep,
                 LUA_TTABLE => {
                     let mut pairs = Vec::new();
                     lua_pushnil(lua);
-                    let key = lua_gettop(lua);
+                    let key_index = lua_gettop(lua);
                     while lua_next(lua, stack_index) != 0 {
-                        let mut read = |stack_index| Value::read(lua, stack_index, depth - 1, host);
-                        pairs.push((read(key)?, read(key + 1)?));
+                        let mut read =
+                            |stack_index| Value::read(lua, stack_index, remaining_depth - 1, host);
+                        pairs.push((read(key_index)?, read(key_index + 1)?));
                         lua_pop(lua, 1);
                     }
                     Value::Table(pairs)
@@ -133,7 +134,7 @@ impl<'l> Value<'l> {
 }
 
 /// Returns a table's values at the indexes 1 to `count`.
-pub(in crate::redis) fn items<'v>(
+pub(in crate::redis) fn array_items<'v>(
     pairs: &'v [(Value<'v>, Value<'v>)],
     count: usize,
 ) -> Vec<Option<&'v Value<'v>>> {

@@ -18,8 +18,8 @@ impl Executor<'_> {
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let TxnPayload {
             lock_id,
-            number: time,
-            decode_items: items,
+            number: participant_time,
+            items,
             ..
         } = TxnPayload::decode(command.value)?;
         let imported = &self.open_batch.txn_locks.imported;
@@ -29,7 +29,7 @@ impl Executor<'_> {
         if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
             return None;
         }
-        let lock = TxnLock::new(time, self.term, items.to_vec())?;
+        let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
         Arc::make_mut(&mut self.open_batch.txn_locks)
             .imported
             .insert(lock_id, Arc::new(lock));
@@ -73,7 +73,7 @@ impl Executor<'_> {
                 lock_id,
                 number: chunk_index,
                 count: remaining_chunks,
-                decode_items: chunk,
+                items: chunk,
             }
             .encode(),
         ))

@@ -66,12 +66,15 @@ impl TxnLocks {
     /// the others without waiting.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
-        results.begin_batch(true, false, batch.headers());
+        results.begin_batch(true, false, batch.header_count());
         while let Some(command) = commands.next() {
-            let with_parts =
-                std::iter::once(command).chain(commands.by_ref().take(command.parts.into()));
+            let with_sub_commands = std::iter::once(command)
+                .chain(commands.by_ref().take(command.sub_command_count.into()));
             results.push_outcome(
-                match with_parts.filter(|part| self.blocks_command(part)).count() {
+                match with_sub_commands
+                    .filter(|sub_command| self.blocks_command(sub_command))
+                    .count()
+                {
                     0 => Outcome::DONE,
                     _ => Outcome::rejected(RETRY_LATER),
                 },
@@ -86,15 +89,16 @@ impl Executor<'_> {
     pub(in crate::store) fn execute_cross_shard(
         &mut self,
         command: &Command<'_>,
-        parts: &mut Commands<'_>,
+        sub_commands: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
         let savepoint = self.open_batch.key_savepoint();
-        self.imported_start = self.open_batch.overlay.writes().len();
-        let with_parts = std::iter::once(*command).chain(parts.clone().take(command.parts.into()));
+        self.imported_first_write = self.open_batch.overlay.writes().len();
+        let with_sub_commands = std::iter::once(*command)
+            .chain(sub_commands.clone().take(command.sub_command_count.into()));
         let bytes_before = self.open_batch.overlay.memory_bytes();
-        let rejection = with_parts
-            .filter_map(|part| self.stage_imported_entry(&part))
+        let rejection = with_sub_commands
+            .filter_map(|sub_command| self.stage_imported_entry(&sub_command))
             .last();
         let is_read_set_full =
             self.open_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
@@ -107,15 +111,17 @@ impl Executor<'_> {
         });
         let first_write = self.open_batch.overlay.writes().len();
         match rejection {
-            None => self.execute_command(command, parts, revision)?,
+            None => self.execute_command(command, sub_commands, revision)?,
             Some(rejected) => {
-                parts.take(command.parts.into()).for_each(drop);
+                sub_commands
+                    .take(command.sub_command_count.into())
+                    .for_each(drop);
                 self.result_builder.push_outcome(rejected);
             }
         }
         let writes = self.encode_writes_since(first_write);
         self.open_batch.rollback_keys(savepoint);
-        self.imported_start = usize::MAX;
+        self.imported_first_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
         match self.context.mode.no_slowdown {
@@ -133,7 +139,7 @@ impl Executor<'_> {
                 .open_batch
                 .overlay
                 .find(key)
-                .is_some_and(|position| position >= self.imported_start),
+                .is_some_and(|position| position >= self.imported_first_write),
         }
     }
 
@@ -149,14 +155,14 @@ impl Executor<'_> {
 
     /// Stages the key's imported entry in the overlay, if the command needs to read it. Returns a
     /// rejection if the command cannot run.
-    fn stage_imported_entry(&mut self, part: &Command<'_>) -> Option<Outcome> {
+    fn stage_imported_entry(&mut self, command: &Command<'_>) -> Option<Outcome> {
         let is_blind_write =
-            matches!(part.kind, kind::PUT | kind::DELETE) && part.flags & flag::PREVIOUS == 0;
-        if is_blind_write || part.key.is_empty() || self.can_access(part.key) {
+            matches!(command.kind, kind::PUT | kind::DELETE) && command.flags & flag::PREVIOUS == 0;
+        if is_blind_write || command.key.is_empty() || self.can_access(command.key) {
             return None;
         }
         let txn_locks = self.open_batch.txn_locks.clone();
-        let imported = txn_locks.find_imported(part.key, self.term);
+        let imported = txn_locks.find_imported(command.key, self.term);
         let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
         else {
             // The key was locked without its value, because other commands filled the read set.
@@ -184,7 +190,7 @@ impl Executor<'_> {
                 item
             })
             .collect();
-        if writes.iter().map(TxnItem::bytes).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
+        if writes.iter().map(TxnItem::encoded_len).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
             writes.sort_by_key(|item| item.key);
             // Keep the last write of each key. A change of only the TTL keeps the state of the
             // write before it.
@@ -198,7 +204,7 @@ impl Executor<'_> {
                 is_same
             });
         }
-        let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::bytes).sum());
+        let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::encoded_len).sum());
         writes.iter().for_each(|item| item.encode_into(&mut bytes));
         bytes
     }

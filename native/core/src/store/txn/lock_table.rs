@@ -27,8 +27,8 @@ use crate::store::keys::{
 use crate::store::write_batch::WriteBatchBuilder;
 use crate::store::{KeyRange, Store, StoreError};
 
-pub(in crate::store) const IMPORTED: u8 = b'b';
-pub(in crate::store) const PREPARED: u8 = b'l';
+pub(in crate::store) const IMPORTED_LOCK_TAG: u8 = b'b';
+pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
 /// The limit for prepared locks in one group, and also for imported locks. A key lookup searches
 /// every lock.
 pub(super) const TXN_LOCKS_MAX: usize = 4_096;
@@ -106,7 +106,7 @@ impl TxnLock {
         if self
             .write_set()
             .last()
-            .is_none_or(|last| last.len() + item.bytes() > ITEMS_BYTES_MAX)
+            .is_none_or(|last| last.len() + item.encoded_len() > ITEMS_BYTES_MAX)
         {
             self.chunks.push(Arc::default());
         }
@@ -129,7 +129,10 @@ impl TxnLock {
 
 fn items_with_offsets(bytes: &[u8]) -> impl Iterator<Item = (usize, TxnItem<'_>)> {
     decode_items(bytes).scan(0, |offset, item| {
-        Some((std::mem::replace(offset, *offset + item.bytes()), item))
+        Some((
+            std::mem::replace(offset, *offset + item.encoded_len()),
+            item,
+        ))
     })
 }
 
@@ -209,7 +212,10 @@ impl TxnLocks {
     }
 
     fn maps_with_tags(&self) -> [(u8, &LockMap); 2] {
-        [(IMPORTED, &self.imported), (PREPARED, &self.prepared)]
+        [
+            (IMPORTED_LOCK_TAG, &self.imported),
+            (PREPARED_LOCK_TAG, &self.prepared),
+        ]
     }
 
     /// Adds the writes that turn the stored rows of `previous` into those of `self`.
@@ -240,14 +246,14 @@ impl TxnLocks {
                 {
                     continue;
                 }
-                let head = [lock.participant_time, lock.stage]
+                let header = [lock.participant_time, lock.stage]
                     .map(u64::to_le_bytes)
                     .concat();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
                     batch.put(
                         &prefix,
                         &key(lock_id, chunk),
-                        if chunk == 0 { &head } else { &[] },
+                        if chunk == 0 { &header } else { &[] },
                         bytes,
                     );
                 }
@@ -277,8 +283,8 @@ impl TxnLocks {
             Ok(locks)
         };
         Ok(TxnLocks {
-            prepared: locks(PREPARED)?,
-            imported: locks(IMPORTED)?,
+            prepared: locks(PREPARED_LOCK_TAG)?,
+            imported: locks(IMPORTED_LOCK_TAG)?,
         })
     }
 }
@@ -334,7 +340,7 @@ impl Store {
     fn applied_txn_locks(&self, group: u32) -> Arc<TxnLocks> {
         let published = self.published.lock();
         published
-            .state(group)
+            .progress(group)
             .map(|state| state.descriptor.txn_locks.clone())
             .unwrap_or_default()
     }

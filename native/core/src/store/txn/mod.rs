@@ -35,7 +35,9 @@ mod participant;
 mod payload;
 
 pub use lock_table::TxnLockInfo;
-pub(super) use lock_table::{IMPORTED, PREPARED, TxnLocks, is_valid_txn_lock_row};
+pub(super) use lock_table::{
+    IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, TxnLocks, is_valid_txn_lock_row,
+};
 
 use super::StoreError;
 use super::executor::Executor;

@@ -37,7 +37,8 @@ impl Executor<'_> {
                 Some(current) => TxnItem::from_entry(key, current.stored(&self.open_batch.overlay)),
                 None => TxnItem::unread(key),
             };
-            if read_set.len() + item.bytes() > ITEMS_BYTES_MAX || self.budget.rejection().is_some()
+            if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
+                || self.budget.rejection().is_some()
             {
                 break;
             }
@@ -58,7 +59,7 @@ impl Executor<'_> {
                 lock_id,
                 number: self.time,
                 count,
-                decode_items: &read_set,
+                items: &read_set,
             }
             .encode(),
         )))
@@ -84,12 +85,11 @@ impl Executor<'_> {
             return success;
         };
         if lock.stage < payload.number
-            || decode_items(payload.decode_items).any(|item| item.entry.revision >= revision)
+            || decode_items(payload.items).any(|item| item.entry.revision >= revision)
         {
             return None;
         }
-        for item in decode_items(payload.decode_items).filter(|item| lock.find(item.key).is_some())
-        {
+        for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
             self.write_item(item);
         }
         let prepared = &mut Arc::make_mut(&mut self.open_batch.txn_locks).prepared;

@@ -101,7 +101,7 @@ impl<'p> TxnItem<'p> {
         self
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn encoded_len(&self) -> usize {
         ITEM_HEADER_BYTES + self.key.len() + self.entry.bytes.len()
     }
 
@@ -148,13 +148,16 @@ impl<'p> TxnItem<'p> {
 /// Iterates over encoded items, and stops at the first malformed one.
 pub(super) fn decode_items(mut bytes: &[u8]) -> impl Iterator<Item = TxnItem<'_>> {
     std::iter::from_fn(move || {
-        TxnItem::decode(bytes).inspect(|item| bytes = &bytes[item.bytes()..])
+        TxnItem::decode(bytes).inspect(|item| bytes = &bytes[item.encoded_len()..])
     })
 }
 
 pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
     bytes.len() <= ITEMS_BYTES_MAX
-        && decode_items(bytes).map(|item| item.bytes()).sum::<usize>() == bytes.len()
+        && decode_items(bytes)
+            .map(|item| item.encoded_len())
+            .sum::<usize>()
+            == bytes.len()
 }
 
 /// A read set, or one chunk of a write set. The module comment explains `number` and `count`.
@@ -162,7 +165,7 @@ pub(super) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     pub(super) number: u64,
     pub(super) count: u32,
-    pub(super) decode_items: &'p [u8],
+    pub(super) items: &'p [u8],
 }
 
 impl<'p> TxnPayload<'p> {
@@ -174,7 +177,7 @@ impl<'p> TxnPayload<'p> {
             lock_id: LockId(lock_id),
             number,
             count: u32::from_le_bytes(count),
-            decode_items: items,
+            items,
         })
     }
 
@@ -183,7 +186,7 @@ impl<'p> TxnPayload<'p> {
             &self.lock_id.0[..],
             &self.number.to_le_bytes(),
             &self.count.to_le_bytes(),
-            self.decode_items,
+            self.items,
         ]
         .concat()
     }

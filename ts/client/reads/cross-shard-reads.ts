@@ -52,7 +52,7 @@ interface SnapshotWaiter {
   readonly reject: (error: unknown) => void;
 }
 
-export class CrossShardReader {
+export class CrossShardReads {
   readonly #deps: PipelineDeps;
   readonly #readDeps: CrossShardReadDeps;
   readonly #shardMap: ClientShardMap;
