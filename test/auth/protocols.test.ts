@@ -183,7 +183,7 @@ authNodeTest('the Redis port enforces each role and rejects invalid tokens', asy
       );
   }
   assert.deepEqual(
-    node.logLines.flatMap(({ act }) => act ?? []),
+    node.logLines.flatMap(({ action }) => action ?? []),
     ['redis.script.flush'],
   );
   const subscriber = node.redis(valid.reader);

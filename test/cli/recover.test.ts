@@ -19,13 +19,13 @@ const assertGolden = goldenFile(import.meta.url);
 
 interface RecoverySummary {
   readonly id: number;
-  readonly cluster: string;
+  readonly clusterId: string;
   readonly lastTerm: number;
   readonly lastIndex: number;
   readonly lastWritten: string;
-  readonly others: readonly { readonly id: number }[];
+  readonly peers: readonly { readonly id: number }[];
   readonly problems: readonly string[];
-  readonly kept: string | null;
+  readonly oldDataDir: string | null;
 }
 
 async function dryRun(dir: string): Promise<RecoverySummary> {
@@ -79,8 +79,8 @@ test(
       await node1.stop();
 
       const before = await dryRun(dir(1));
-      assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.cluster !== '' && before.kept === null);
-      assert.deepEqual([before.id, before.others.map(({ id }) => id)], [1, [2, 3]]);
+      assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.clusterId !== '' && before.oldDataDir === null);
+      assert.deepEqual([before.id, before.peers.map(({ id }) => id)], [1, [2, 3]]);
       const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
       assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
       assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
@@ -92,7 +92,7 @@ test(
 
       const first = await startMember(1); // Started with the same flags as before the recovery.
       const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
-      assert.notEqual(newClient.clusterId, before.cluster);
+      assert.notEqual(newClient.clusterId, before.clusterId);
       const newKv = newClient.as('utf8', 'utf8');
       let recoveredKeys = 0;
       while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;

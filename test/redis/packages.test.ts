@@ -17,7 +17,10 @@ async function start(t: TestContext, useSentinel: boolean) {
   });
   await cluster.waitForMembership();
   const leader = await cluster.leader();
-  const { nodes } = await (await cluster.client()).status();
+  const client = await cluster.client();
+  // A busy node may miss the deadline of a status request, and then has no address in it.
+  let { nodes } = await client.status();
+  while (nodes.some(({ redisAddress }) => redisAddress === undefined)) ({ nodes } = await client.status());
   const redisAddresses = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
   const ports = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
   const target: Target = {

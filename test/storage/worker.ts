@@ -3,7 +3,7 @@ import { parentPort, workerData } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
 import { GROUP, putBatch, StorageDriver } from '../support/storage.js';
 
-const { dir, how, token } = workerData as { dir?: string; how: string; token?: number };
+const { dir, scenario, token } = workerData as { dir?: string; scenario: string; token?: number };
 
 if (token !== undefined) {
   // Attached mode: applies the parent's entries, reads, and reports the results and responses that this thread
@@ -27,7 +27,7 @@ if (token !== undefined) {
   for (let n = 0; n < 100; n++) fixture.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
   await fixture.waitUntil(() => fixture.storage.poll().durableSeq > 0);
   fixture.storage.stateMachine.apply(GROUP, 1, true, true);
-  if (how === 'exit') process.exit(7);
+  if (scenario === 'exit') process.exit(7);
   parentPort?.postMessage('open');
   setInterval(() => undefined, 60_000); // Keeps the thread alive until it is terminated.
 }

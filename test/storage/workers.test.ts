@@ -8,7 +8,7 @@ import { GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.
 import { errorWithCode } from './error-matcher.js';
 
 function startAttachedWorker(token: number): Worker {
-  return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, how: 'attached' } });
+  return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, scenario: 'attached' } });
 }
 
 test('a worker thread and the main thread each receive only their own results and responses', async (t) => {

@@ -12,7 +12,7 @@ import { SETTINGS } from './settings.js';
 /** The TypeScript fuzz targets, by the name that `npm run test:fuzz` accepts. Each is a set of decoders. */
 export const TARGETS: Readonly<Record<string, Target>> = {
   'client-frames': CLIENT_FRAMES,
-  answers: RESPONSES,
+  responses: RESPONSES,
   peers: PEERS,
   http: HTTP,
   resp: RESP,

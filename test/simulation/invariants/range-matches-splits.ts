@@ -6,7 +6,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * Each replica's key range is the one that follows from the committed shard splits. A split moves keys from one group
  * to exactly one other, so every key is served by exactly one group.
  *
- * Source: native/core/src/store/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
+ * Source: native/core/src/store/shard/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
  */
 export class RangeMatchesSplits implements Invariant {
   readonly #context: GroupContext;

@@ -6,7 +6,7 @@
 // Why:     each shard cursor has one request in flight, which carries its position, and only the response advances it.
 //          A change log is identical on all replicas. A key belongs to one shard cursor, and moves to another only at
 //          the split's position in the log, after all earlier changes were delivered.
-// Assumes: a replica rejects a position if any later change has been discarded (native/core/src/store/change_log.rs).
+// Assumes: a replica rejects a position if any later change has been discarded (native/core/src/store/watch/change_log.rs).
 // Tested:  test/scenarios/watch.test.ts
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';

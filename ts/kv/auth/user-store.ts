@@ -1,5 +1,5 @@
 // Reads and writes the user table. It is one JSON value in the meta group (the Raft group that stores the cluster's
-// metadata), under a key that clients cannot address. See native/core/src/store/users.rs.
+// metadata), under a key that clients cannot address. See native/core/src/store/apply/users.rs.
 import { EraftError } from '../../base/errors.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';

@@ -8,7 +8,7 @@
 //          sequence number, and a repeated batch gets its result from the table. This class keeps no such state.
 // Assumes: a session stays in the group that opened it, which the header names. Session ids are revisions and are never
 //          reused, so an unknown session has expired. Sequence numbers have no gaps. The secret in the header keeps
-//          other clients out of the session (native/core/src/store/staged_sessions.rs).
+//          other clients out of the session (native/core/src/store/apply/staged_sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

@@ -1,5 +1,5 @@
 // The Redis server's access to the store: the `KeyValue` API, plus Redis commands that go through the Raft log and are
-// interpreted by the state machine (native/core/src/store/redis.rs).
+// interpreted by the state machine (native/core/src/store/apply/redis.rs).
 //
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
 // undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried

@@ -111,7 +111,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let mut largest_value_bytes = 0;
     let verified = reader.verify_all(&mut |(key, value)| {
         let is_valid = Store::is_valid_row(key, value);
-        // The first key byte is the row kind (see store/keys.rs): 3 is client data, and 2
+        // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2
         // followed by 'h' is the head row of a session.
         match key.first() {
             Some(3) => keys += 1,

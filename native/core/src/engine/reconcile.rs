@@ -10,7 +10,7 @@
 //!          the split entry, because a log is compacted only up to the flushed index and a replica
 //!          removal flushes first. The split was applied here before, so it and all earlier entries
 //!          are committed, and it is safe to apply them again.
-//! Assumes: `engine/maintenance.rs` and `store/removal.rs` keep that order. If no log contains the split
+//! Assumes: `engine/maintenance.rs` and `store/shard/removal.rs` keep that order. If no log contains the split
 //!          entry, `open` rejects the data directory.
 //! Tested:  tests/engine/split.rs and tests/engine/remove.rs, with a power loss at every file
 //!          operation.

@@ -7,7 +7,7 @@
 //!     └── lua                 the deterministic interpreter
 //! ```
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This module uses no
-//! connections, RocksDB, clocks or randomness. `store/redis.rs` implements `KeyAccess`, and
+//! connections, RocksDB, clocks or randomness. `store/apply/redis.rs` implements `KeyAccess`, and
 //! `ts/server/redis` handles client connections.
 //!
 //! May import: `command`.

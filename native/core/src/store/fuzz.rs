@@ -10,12 +10,12 @@ use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 
-use super::change_log::{ChangeLogHead, parse_page};
-use super::group_state::{GroupState, Tombstone};
-use super::keys::{
+use super::apply::staged_sessions::decode_stored_results;
+use super::db::keys::{
     KEYSPACE_ID_BYTES, StoredValue, parse_log_base_key, parse_state_key, parse_tombstone_key,
 };
-use super::staged_sessions::decode_stored_results;
+use super::shard::group_state::{GroupState, Tombstone};
+use super::watch::change_log::{ChangeLogHead, parse_page};
 use super::{
     AppliedPosition, ApplyMode, LogBase, MemoryDisk, ReadTier, Store, StoreError, StoreOptions,
 };

@@ -29,23 +29,23 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::apply_state::{ApplyState, ApplyStates};
-use super::change_log::ChangeLog;
-use super::cross_shard_snapshots::CrossShardSnapshots;
-use super::database::Database;
-use super::descriptor::RangeDescriptor;
-use super::digest::CachedDigest;
-use super::executor::{ExecutionContext, Executor};
-use super::group_state::{read_group_states, read_tombstones};
-use super::keyspace::{Garbage, Keyspace};
-use super::options::StoreLimits;
-use super::orphans::find_orphans;
-use super::published::{GroupProgress, PublishedState};
-use super::row_cache::RowCache;
-use super::scan_snapshots::ScanSnapshots;
-use super::status::{StoreStatus, status};
+use super::apply::apply_state::{ApplyState, ApplyStates};
+use super::apply::executor::{ExecutionContext, Executor};
+use super::apply::writer::Writer;
+use super::db::database::Database;
+use super::db::keyspace::{Garbage, Keyspace};
+use super::db::options::StoreLimits;
+use super::db::orphans::find_orphans;
+use super::db::status::{StoreStatus, status};
+use super::read::cross_shard_snapshots::CrossShardSnapshots;
+use super::read::row_cache::RowCache;
+use super::read::scan_snapshots::ScanSnapshots;
+use super::shard::descriptor::RangeDescriptor;
+use super::shard::digest::CachedDigest;
+use super::shard::group_state::{read_group_states, read_tombstones};
+use super::shard::published::{GroupProgress, PublishedState};
 use super::txn::TxnLocks;
-use super::writer::Writer;
+use super::watch::change_log::ChangeLog;
 use super::{StoreError, StoreOptions};
 use crate::panics::catch_panic;
 use crate::record::RecordView;
@@ -329,6 +329,6 @@ impl Store {
     /// Returns true if RocksDB has slowed down or stopped writes because flushes or compactions are
     /// lagging.
     pub fn is_stalled(&self) -> bool {
-        super::status::is_stalled(&self.database)
+        super::db::status::is_stalled(&self.database)
     }
 }

@@ -52,7 +52,7 @@ fn valid_batches_pass_and_report_their_command_count() {
         ),
         (Batch::new().transact(1).absent(b"k"), 1),
     ];
-    for (batch, commands) in valid {
+    for (batch, command_count) in valid {
         assert_eq!(
             verify_batch(&batch.encode()),
             Ok(BatchSummary {

@@ -13,7 +13,7 @@
 //!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
 //!          appended or applied in between: apply is suspended, and the caller gets its response
 //!          only after the last step.
-//! Assumes: `store/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has the
+//! Assumes: `store/shard/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has the
 //!          base entry with the same term, and drops all entries otherwise.
 //! Tested:  tests/snapshot/crash.rs, with a power loss at every file operation and between any two
 //!          steps.

@@ -9,7 +9,7 @@ use super::StepResult;
 use super::lock_table::{TXN_LOCKS_MAX, TxnLock};
 use super::payload::{LockId, TxnPayload, decode_items};
 use crate::command::Command;
-use crate::store::executor::Executor;
+use crate::store::apply::executor::Executor;
 
 impl Executor<'_> {
     /// Imports a participant's read set. Succeeds only in the term of the leader that requested the

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use super::TxnLocks;
 use super::payload::{ItemState, TxnItem, decode_items};
 use crate::command::{BatchView, Command, Commands, flag, kind};
-use crate::store::executor::Executor;
-use crate::store::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
+use crate::store::apply::executor::Executor;
+use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
 /// If a command's writes exceed this size, only the last write of each key is kept. Every append,

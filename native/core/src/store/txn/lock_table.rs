@@ -20,11 +20,11 @@ use std::sync::Arc;
 use rocksdb::ReadOptions;
 
 use super::payload::{ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, are_valid_items, decode_items};
-use crate::store::database::Database;
-use crate::store::keys::{
+use crate::store::db::database::Database;
+use crate::store::db::keys::{
     NEVER, PREFIX_BYTES, StoredValue, data_prefix, session_prefix, split_u64, timer_prefix,
 };
-use crate::store::write_batch::WriteBatchBuilder;
+use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{KeyRange, Store, StoreError};
 
 pub(in crate::store) const IMPORTED_LOCK_TAG: u8 = b'b';

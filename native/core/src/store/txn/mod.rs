@@ -40,8 +40,8 @@ pub(super) use lock_table::{
 };
 
 use super::StoreError;
-use super::executor::Executor;
-use super::results::{Outcome, RETRY_LATER};
+use super::apply::executor::Executor;
+use super::apply::results::{Outcome, RETRY_LATER};
 use crate::command::{Command, kind};
 
 /// The revision and bytes that a step returns, or `None` if the step was rejected and changed

@@ -11,8 +11,8 @@ use super::payload::{
 };
 use crate::command::Command;
 use crate::store::StoreError;
-use crate::store::executor::Executor;
-use crate::store::keys::NEVER;
+use crate::store::apply::executor::Executor;
+use crate::store::db::keys::NEVER;
 
 impl Executor<'_> {
     /// Locks the requested keys in order, for as long as they are in this shard and fit into one

@@ -12,7 +12,7 @@
 //! `count` is the number of chunks after it. Expiry times are always in the participant's log time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::keys::{NEVER, StoredValue, split_u64};
+use crate::store::db::keys::{NEVER, StoredValue, split_u64};
 
 const ITEM_HEADER_BYTES: usize = 24;
 /// The limit for the items of one payload. The largest possible item just fits.

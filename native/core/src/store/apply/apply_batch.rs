@@ -1,0 +1,174 @@
+//! An apply batch collects, in memory, the effects of a group's executed records (Raft log
+//! entries). Each group has one *open* apply batch, which is eventually *closed* and then written
+//! to RocksDB atomically (see `writer.rs`).
+//!
+//! An apply batch depends only on the committed log. Results may therefore be sent to clients
+//! before it is written, because replaying the log after a crash rebuilds it.
+
+use std::sync::Arc;
+
+use super::empty_ranges::EmptyRanges;
+use super::overlay::{self, Overlay};
+use super::results::ResultBuilder;
+use super::sessions::SessionTable;
+use super::staged_sessions::StagedSessions;
+use crate::command::{BatchView, Split};
+use crate::store::AppliedPosition;
+use crate::store::db::keys::session_prefix;
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::txn::TxnLocks;
+use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
+
+#[derive(Default)]
+pub(in crate::store) struct ApplyBatch {
+    /// Writes to client keys.
+    pub(in crate::store) overlay: Overlay,
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). The `revision`
+    /// field of each write holds the time at which the timer is due.
+    pub(in crate::store) timers: Overlay,
+    /// Writes to the row that holds the cluster's user accounts.
+    pub(in crate::store) users: Overlay,
+    /// All locks of cross-shard transactions in this group, not only those that this apply batch
+    /// changed.
+    pub(in crate::store) txn_locks: Arc<TxnLocks>,
+    pub(in crate::store) change_log: ChangeLog,
+    pub(in crate::store) staged_sessions: StagedSessions,
+    pub(in crate::store) empty_ranges: EmptyRanges,
+    /// The last executed record, which may belong to an earlier apply batch.
+    pub(in crate::store) applied: AppliedPosition,
+    /// The shard split that the last record requested. If set, the apply batch must be written
+    /// before another record is executed.
+    pub(in crate::store) split: Option<Split>,
+    /// The size of the results that client sessions store in order to answer retries.
+    session_result_bytes: usize,
+}
+
+/// The state at the start of a `Store::execute` call.
+pub(in crate::store) struct Savepoint {
+    data_and_timers: [overlay::Savepoint; 2],
+    users: overlay::Savepoint,
+    txn_locks: Arc<TxnLocks>,
+    change_log: ChangeLogHead,
+    applied: AppliedPosition,
+    session_result_bytes: usize,
+}
+
+impl ApplyBatch {
+    /// Creates an empty apply batch that follows `applied`. `overlay` must be empty; its memory is
+    /// reused.
+    pub(in crate::store) fn new(
+        applied: AppliedPosition,
+        session_table: &SessionTable,
+        overlay: Overlay,
+        empty_ranges: EmptyRanges,
+        change_log: ChangeLog,
+        txn_locks: Arc<TxnLocks>,
+    ) -> ApplyBatch {
+        ApplyBatch {
+            overlay,
+            timers: Overlay::default(),
+            users: Overlay::default(),
+            txn_locks,
+            change_log,
+            staged_sessions: StagedSessions::new(session_table),
+            empty_ranges,
+            applied,
+            split: None,
+            session_result_bytes: 0,
+        }
+    }
+
+    /// Returns the number of sessions after the last executed record.
+    pub(in crate::store) fn session_count(&self) -> usize {
+        self.staged_sessions.live_count()
+    }
+
+    /// Returns the approximate memory use.
+    pub(in crate::store) fn memory_bytes(&self) -> usize {
+        self.overlay.memory_bytes()
+            + self.timers.memory_bytes()
+            + self.users.memory_bytes()
+            + self.change_log.pending_bytes()
+            + self.session_result_bytes
+    }
+
+    /// Records the results of a client batch that `StagedSessions::admit` accepted.
+    pub(in crate::store) fn record_session_results(
+        &mut self,
+        client_batch: &BatchView<'_>,
+        first_revision: u64,
+        result_builder: &ResultBuilder,
+    ) {
+        self.staged_sessions
+            .record_applied(client_batch, first_revision, result_builder);
+        if !client_batch.has_implied_results {
+            self.session_result_bytes +=
+                result_builder.results().len() + result_builder.data().len();
+        }
+    }
+
+    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
+    pub(in crate::store) fn key_savepoint(&self) -> [overlay::Savepoint; 2] {
+        [self.overlay.savepoint(), self.timers.savepoint()]
+    }
+
+    pub(in crate::store) fn rollback_keys(&mut self, [data, timers]: [overlay::Savepoint; 2]) {
+        self.overlay.undo(data);
+        self.timers.undo(timers);
+    }
+
+    /// Starts a `Store::execute` call. Returns the savepoint for `undo`.
+    pub(in crate::store) fn begin(&mut self) -> Savepoint {
+        self.staged_sessions.begin();
+        self.empty_ranges.begin();
+        Savepoint {
+            data_and_timers: self.key_savepoint(),
+            users: self.users.savepoint(),
+            txn_locks: self.txn_locks.clone(),
+            change_log: self.change_log.head(),
+            applied: self.applied,
+            session_result_bytes: self.session_result_bytes,
+        }
+    }
+
+    /// Reverts all changes since `begin`.
+    pub(in crate::store) fn undo(&mut self, savepoint: Savepoint) {
+        self.staged_sessions.undo();
+        self.empty_ranges.undo();
+        self.rollback_keys(savepoint.data_and_timers);
+        self.users.undo(savepoint.users);
+        self.txn_locks = savepoint.txn_locks;
+        self.change_log.undo(savepoint.change_log);
+        self.applied = savepoint.applied;
+        self.split = None; // `Store::execute` never starts while a split is pending
+        self.session_result_bytes = savepoint.session_result_bytes;
+    }
+
+    /// Adds the change log, users and sessions to `write_batch`, and commits the sessions to
+    /// `session_table`. The caller adds the group state, transaction locks, data and timers.
+    ///
+    /// Returns the next apply batch, which uses the empty `spare_overlay`, and the data overlay of
+    /// this one.
+    pub(in crate::store) fn close(
+        mut self,
+        session_table: &mut SessionTable,
+        session_keyspace: u32,
+        write_batch: &mut WriteBatchBuilder,
+        spare_overlay: Overlay,
+    ) -> (ApplyBatch, Overlay) {
+        self.staged_sessions
+            .close(session_table, session_keyspace, write_batch);
+        self.empty_ranges.close(&mut self.overlay);
+        write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
+        self.change_log.close(session_keyspace, write_batch);
+        let next = ApplyBatch::new(
+            self.applied,
+            session_table,
+            spare_overlay,
+            self.empty_ranges,
+            self.change_log,
+            self.txn_locks,
+        );
+        (next, self.overlay)
+    }
+}

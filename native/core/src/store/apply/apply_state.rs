@@ -1,0 +1,192 @@
+//! The in-memory state that each Raft group needs to execute its records (log entries). Executed
+//! records accumulate in the group's *open apply batch*, which is later closed and written to
+//! RocksDB. Every group has its own mutex, so groups do not block each other.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use rustc_hash::FxHashMap;
+
+use super::apply_batch::ApplyBatch;
+use super::empty_ranges::EmptyRanges;
+use super::overlay::Overlay;
+use super::sessions::SessionTable;
+use crate::store::db::database::Database;
+use crate::store::expiry::expiry_index::ExpiryIndex;
+use crate::store::shard::descriptor::RangeDescriptor;
+use crate::store::watch::change_log::ChangeLog;
+use crate::store::{AppliedPosition, StoreError};
+
+/// A group's sessions and its open apply batch.
+pub(in crate::store) struct ApplyState {
+    /// The descriptor as of the last closed apply batch. `sessions` reflects the same point.
+    pub(in crate::store) descriptor: Arc<RangeDescriptor>,
+    pub(in crate::store) sessions: SessionTable,
+    pub(in crate::store) open_batch: ApplyBatch,
+    /// The index of the last record in a closed apply batch.
+    pub(in crate::store) closed_index: u64,
+}
+
+impl ApplyState {
+    /// Creates the state of a group that has no sessions.
+    pub(in crate::store) fn new(
+        descriptor: Arc<RangeDescriptor>,
+        applied: AppliedPosition,
+        change_log: ChangeLog,
+    ) -> ApplyState {
+        ApplyState::with_sessions(descriptor, applied, change_log, SessionTable::default())
+    }
+
+    /// Loads the state and the expiry index of a group from RocksDB.
+    pub(in crate::store) fn load(
+        database: &Database,
+        descriptor: Arc<RangeDescriptor>,
+        applied: AppliedPosition,
+    ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
+        let sessions = SessionTable::load(database, descriptor.session_keyspace.id())?;
+        let change_log = ChangeLog::load(database, descriptor.session_keyspace.id())?;
+        // The last row range holds the expiry timers.
+        let [.., (from, end)] = descriptor.row_ranges();
+        let expiry_index = ExpiryIndex::new(database.has_rows(&from, &end)?);
+        Ok((
+            ApplyState::with_sessions(descriptor, applied, change_log, sessions),
+            expiry_index,
+        ))
+    }
+
+    fn with_sessions(
+        descriptor: Arc<RangeDescriptor>,
+        applied: AppliedPosition,
+        change_log: ChangeLog,
+        sessions: SessionTable,
+    ) -> ApplyState {
+        ApplyState {
+            open_batch: ApplyBatch::new(
+                applied,
+                &sessions,
+                Overlay::default(),
+                EmptyRanges::default(),
+                change_log,
+                descriptor.txn_locks.clone(),
+            ),
+            descriptor,
+            closed_index: applied.index,
+            sessions,
+        }
+    }
+}
+
+/// The apply state of all groups on this node, by group id.
+#[derive(Default)]
+pub(in crate::store) struct ApplyStates {
+    /// Held briefly. The only lock that may be acquired while holding it is `Store::published`.
+    groups: Mutex<FxHashMap<u32, Arc<GroupSlot>>>,
+    /// The total size of all open apply batches.
+    open_bytes: AtomicUsize,
+}
+
+/// The mutexes and state of one group. A caller that replaces or removes a group must first stop
+/// the execution of its records; the storage engine does so with `ApplyQueue::exclude`.
+pub(in crate::store) struct GroupSlot {
+    state: Mutex<ApplyState>,
+    /// Held briefly, and acquired after all other locks.
+    pub(in crate::store) expiry_index: Mutex<ExpiryIndex>,
+    /// Serializes searches for expired keys, because each search temporarily removes parts of
+    /// `expiry_index`.
+    pub(in crate::store) expiry_search_lock: Mutex<()>,
+    /// The last reported size of the group's open apply batch.
+    open_bytes: AtomicUsize,
+}
+
+impl GroupSlot {
+    pub(in crate::store) fn lock(&self) -> MutexGuard<'_, ApplyState> {
+        self.state.lock()
+    }
+}
+
+impl ApplyStates {
+    pub(in crate::store) fn find(&self, group: u32) -> Option<Arc<GroupSlot>> {
+        self.groups.lock().get(&group).cloned()
+    }
+
+    pub(in crate::store) fn find_or_create(
+        &self,
+        group: u32,
+        create: impl FnOnce() -> ApplyState,
+    ) -> Arc<GroupSlot> {
+        let mut groups = self.groups.lock();
+        let slot = groups
+            .entry(group)
+            .or_insert_with(|| new_slot(create(), ExpiryIndex::new(false)));
+        slot.clone()
+    }
+
+    pub(in crate::store) fn insert(
+        &self,
+        group: u32,
+        (state, expiry_index): (ApplyState, ExpiryIndex),
+    ) {
+        let replaced = self
+            .groups
+            .lock()
+            .insert(group, new_slot(state, expiry_index));
+        self.subtract_open_bytes(replaced);
+    }
+
+    pub(in crate::store) fn remove(&self, group: u32) {
+        let removed = self.groups.lock().remove(&group);
+        self.subtract_open_bytes(removed);
+    }
+
+    fn subtract_open_bytes(&self, slot: Option<Arc<GroupSlot>>) {
+        if let Some(slot) = slot {
+            self.set_open_bytes(&slot, 0);
+        }
+    }
+
+    /// Records the current size of a group's open apply batch.
+    pub(in crate::store) fn set_open_bytes(&self, slot: &GroupSlot, bytes: usize) {
+        let old_bytes = slot.open_bytes.swap(bytes, Ordering::Relaxed);
+        self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
+    }
+
+    pub(in crate::store) fn open_bytes(&self, group: u32) -> usize {
+        let slot = self.find(group);
+        slot.map_or(0, |slot| slot.open_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns the total size of the open apply batches of all groups except `excluded`.
+    pub(in crate::store) fn open_bytes_excluding(&self, excluded: &[u32]) -> usize {
+        let total = self.open_bytes.load(Ordering::Relaxed);
+        let excluded_bytes = excluded.iter().map(|group| self.open_bytes(*group));
+        total.saturating_sub(excluded_bytes.sum())
+    }
+
+    /// Returns the group with the largest open apply batch, ignoring `excluded`.
+    pub(in crate::store) fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
+        let groups = self.groups.lock();
+        let groups = groups.iter().filter(|(group, _)| !excluded.contains(group));
+        let largest = groups.max_by_key(|(_, slot)| slot.open_bytes.load(Ordering::Relaxed));
+        largest.map(|(group, _)| *group)
+    }
+
+    /// Returns the number of sessions in all groups, or `None` if a group's lock is held.
+    pub(in crate::store) fn session_count(&self) -> Option<usize> {
+        let slots: Vec<_> = self.groups.lock().values().cloned().collect();
+        let counts = slots.iter().map(|slot| slot.state.try_lock());
+        counts
+            .map(|state| state.map(|state| state.open_batch.session_count()))
+            .sum()
+    }
+}
+
+fn new_slot(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<GroupSlot> {
+    Arc::new(GroupSlot {
+        open_bytes: AtomicUsize::new(0),
+        state: Mutex::new(state),
+        expiry_index: Mutex::new(expiry_index),
+        expiry_search_lock: Mutex::default(),
+    })
+}

@@ -1,0 +1,177 @@
+//! Dispatches each command of a client batch, and implements the basic operations: put, delete,
+//! append and increment. Writes go to the *overlay*, an in-memory layer over RocksDB. Commands that
+//! read are charged to a deterministic cost budget (see `cost.rs`), and are rejected once it is
+//! used up.
+
+use super::executor::Executor;
+use super::lookup::CurrentValue;
+use super::results::{NOT_A_NUMBER, OVER_LIMIT, Outcome};
+use crate::command::limits::VALUE_BYTES_MAX;
+use crate::command::{BatchView, Command, Commands, NUMBER_MAX, flag, kind, parse_number};
+use crate::store::StoreError;
+use crate::store::db::keys::{NEVER, StoredValue};
+
+impl Executor<'_> {
+    /// Executes the commands of a client batch. If `wants_results` is set, their results are
+    /// collected in `self.result_builder`.
+    pub(in crate::store) fn execute_commands(
+        &mut self,
+        batch: &BatchView<'_>,
+        first_revision: u64,
+        wants_results: bool,
+    ) -> Result<(), StoreError> {
+        self.result_builder.begin_batch(
+            wants_results && !batch.has_implied_results,
+            batch.session != 0,
+            batch.header_count(),
+        );
+        let mut commands = batch.commands();
+        let mut revision = first_revision;
+        while let Some(command) = commands.next() {
+            self.budget.begin_command();
+            let first_write = self.open_batch.overlay.writes().len();
+            match batch.cross_shard {
+                true => self.execute_cross_shard(&command, &mut commands, revision)?,
+                false => self.execute_command(&command, &mut commands, revision)?,
+            }
+            self.capture_writes(first_write)?;
+            revision += 1;
+        }
+        Ok(())
+    }
+
+    /// Executes one command. A transaction or Redis command consumes its sub-commands from
+    /// `sub_commands`.
+    #[inline]
+    pub(in crate::store) fn execute_command(
+        &mut self,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        match command.kind {
+            kind::RETAIN_CHANGES => self.return_change_log_position(),
+            kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
+            kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
+            kind::TRANSACT => self.transact(command, sub_commands, revision)?,
+            kind::REDIS => self.execute_redis(command, sub_commands, revision)?,
+            kind::DELETE_RANGE => self.delete_range(command, revision)?,
+            _ if command.flags & flag::PREVIOUS != 0 => {
+                self.write_returning_previous(command, revision)?
+            }
+            _ => {
+                let outcome = self.execute_operation(command, revision)?;
+                self.result_builder.push_outcome(outcome);
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a put or delete that returns the previous entry. The entry is read even if this
+    /// replica needs no results, because the cost of the read must be the same on all replicas.
+    fn write_returning_previous(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            self.result_builder.push_outcome(rejection);
+            return Ok(());
+        }
+        let current = self.read_and_charge(command.key)?;
+        self.result_builder
+            .push_entry(current.entry(&self.open_batch.overlay));
+        self.execute_operation(command, revision)?;
+        Ok(())
+    }
+
+    /// Executes one operation, either standalone or inside a transaction.
+    #[inline]
+    pub(in crate::store) fn execute_operation(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<Outcome, StoreError> {
+        let overlay = &mut self.open_batch.overlay;
+        match command.kind {
+            kind::PUT => {
+                overlay.put(command.key, revision, command.value);
+                self.set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms()));
+            }
+            kind::TOUCH => return self.touch(command.key, self.expiry_time(command.ttl_ms())),
+            kind::EXPIRE => return self.expire(command.key, revision),
+            kind::DELETE => overlay.delete(command.key, revision),
+            kind::APPEND => return self.append(command, revision),
+            kind::INCREMENT => return self.increment(command, revision),
+            kind::USERS => return self.replace_users(command, revision),
+            kind::JOURNAL => return self.journal(command, revision),
+            kind => unreachable!("parse_batch rejects operations of kind {kind}"),
+        }
+        Ok(Outcome::DONE)
+    }
+
+    /// Appends to a value. An absent key counts as an empty value.
+    fn append(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
+        }
+        let current = self.current(command.key)?;
+        let length = current
+            .entry(&self.open_batch.overlay)
+            .map_or(0, |(_, value)| value.len())
+            + command.value.len();
+        let copied_bytes = if self.is_appended_by_this_record(&current) {
+            command.value.len()
+        } else {
+            length
+        };
+        self.budget.charge(copied_bytes);
+        if length > VALUE_BYTES_MAX {
+            return Ok(Outcome::rejected(OVER_LIMIT));
+        }
+        let overlay = &mut self.open_batch.overlay;
+        let expires_at = current.expires_at(overlay);
+        let (key, suffix) = (command.key, command.value);
+        match &current {
+            CurrentValue::Absent => overlay.put(key, revision, suffix),
+            CurrentValue::InOverlay(position) => {
+                overlay.put_appended(key, revision, *position, suffix)
+            }
+            CurrentValue::InDatabase(stored) => {
+                overlay.put_concatenated(key, revision, StoredValue::parse(stored)?.bytes, suffix)
+            }
+        }
+        overlay.last_write().expires_at = expires_at;
+        Ok(Outcome::number(length as i64))
+    }
+
+    /// Adds to an integer that is stored as decimal ASCII, as in Redis. An absent key counts as 0.
+    /// An existing TTL is preserved.
+    fn increment(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
+        }
+        let current = self.read_and_charge(command.key)?;
+        let Some(old) = current
+            .entry(&self.open_batch.overlay)
+            .map_or(Some(0), |(_, value)| parse_number(value))
+        else {
+            return Ok(Outcome::rejected(NOT_A_NUMBER));
+        };
+        match old.checked_add(command.number) {
+            Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
+                let text = sum.to_string();
+                let overlay = &mut self.open_batch.overlay;
+                let expires_at = current.expires_at(overlay);
+                overlay.put(command.key, revision, text.as_bytes());
+                match expires_at {
+                    NEVER => self
+                        .set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms())),
+                    _ => overlay.last_write().expires_at = expires_at,
+                }
+                Ok(Outcome::number(sum))
+            }
+            _ => Ok(Outcome::rejected(OVER_LIMIT)),
+        }
+    }
+}

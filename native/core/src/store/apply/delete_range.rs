@@ -1,0 +1,243 @@
+//! The deleteRange command, which writes one point deletion for each existing key. It finds the
+//! keys by merging RocksDB with the *overlay*, the in-memory writes that are not in RocksDB yet.
+//! The command's `key` and `value` are the bounds of the range, and its `number` is the most keys
+//! to delete, or -1 for all.
+//!
+//! It avoids RocksDB range tombstones because many of them slow down every read
+//! (facebook/rocksdb#3959), and because the result includes the number of deleted keys anyway.
+//! `EmptyRanges` prevents scanning the same deleted keys again.
+
+use std::cmp::Ordering;
+use std::iter::Peekable;
+use std::ops::Bound;
+
+use rocksdb::{DBRawIterator, ReadOptions};
+
+use super::cost::CostBudget;
+use super::executor::Executor;
+use super::overlay::Lookup;
+use super::results::{OVER_LIMIT, Outcome};
+use crate::command::{Command, flag};
+use crate::store::StoreError;
+use crate::store::db::database::Database;
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+
+impl Executor<'_> {
+    pub(in crate::store) fn delete_range(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let outcome = self.delete_keys_in_range(command, revision)?;
+        self.result_builder.push_outcome(outcome);
+        Ok(())
+    }
+
+    fn delete_keys_in_range(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<Outcome, StoreError> {
+        let (first, end) = (command.key, command.value);
+        if command.number == 0 || (!end.is_empty() && first >= end) {
+            return Ok(Outcome::number(0));
+        }
+        if let Some(rejection) = self.budget.begin_range_scan() {
+            return Ok(rejection);
+        }
+        let limit = usize::try_from(command.number).ok();
+        let from_end = command.flags & flag::FROM_END != 0;
+        let Some(keys) = self.list_keys(first, end, limit, from_end)? else {
+            return Ok(Outcome::rejected(OVER_LIMIT));
+        };
+        for key in &keys {
+            self.open_batch.overlay.delete(key, revision);
+        }
+        self.record_empty_range(command, &keys);
+        Ok(Outcome::number(keys.len() as i64))
+    }
+
+    /// Records the range as empty. If the command stopped at its limit, only the part up to the
+    /// last deleted key is recorded.
+    fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
+        let (first, end) = (command.key, command.value);
+        let empty_ranges = &mut self.open_batch.empty_ranges;
+        match keys.last() {
+            Some(last) if keys.len() as i64 == command.number => {
+                if command.flags & flag::FROM_END != 0 {
+                    empty_ranges.add(last, end);
+                } else {
+                    empty_ranges.add(first, &[&last[..], &[0]].concat());
+                }
+            }
+            _ => empty_ranges.add(first, end),
+        }
+    }
+
+    /// Returns the live keys in `[first, end)`, up to `limit`. Returns `None` if they exceed the
+    /// cost budget or, without a `limit`, the number that one command may delete.
+    pub(in crate::store) fn list_keys(
+        &mut self,
+        first: &[u8],
+        end: &[u8],
+        limit: Option<usize>,
+        from_end: bool,
+    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        // RocksDB must be up to date for the scan. The scan's duration is unknown in advance, so it
+        // also never runs on a thread that must not block (`no_slowdown`).
+        if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
+            return Err(StoreError::Busy);
+        }
+        let range_to_scan = self.open_batch.empty_ranges.trim(first, end);
+        let stored = StoredKeyIterator::new(
+            self.context.database,
+            self.context.descriptor.data_keyspace.id(),
+            range_to_scan,
+            from_end,
+        );
+        let bounds = (
+            Bound::Included(first),
+            if end.is_empty() {
+                Bound::Unbounded
+            } else {
+                Bound::Excluded(end)
+            },
+        );
+        let keys_max = self.context.limits.delete_range_keys_max;
+        let (overlay_keys, lookup) = self.open_batch.overlay.keys_within(bounds);
+        let mut merger = KeyMerger {
+            lookup,
+            stored,
+            scan_order: if from_end {
+                Ordering::Greater
+            } else {
+                Ordering::Less
+            },
+            limit: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
+            record_first_write: self.record_first_write,
+            time: self.time,
+            budget: &mut self.budget,
+        };
+        let keys = if from_end {
+            merger.keys(overlay_keys.rev())
+        } else {
+            merger.keys(overlay_keys)
+        }?;
+        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= keys_max))
+    }
+}
+
+/// Merges the keys of the overlay with those in RocksDB.
+struct KeyMerger<'m, 'o> {
+    lookup: Lookup<'o>,
+    stored: StoredKeyIterator<'m>,
+    /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
+    /// `Greater` for a descending one.
+    scan_order: Ordering,
+    limit: usize,
+    /// The overlay position of the first write of the current record (log entry).
+    record_first_write: usize,
+    /// The current log time (the replicated clock). Keys that have expired by then are skipped.
+    time: u64,
+    budget: &'m mut CostBudget,
+}
+
+impl<'o> KeyMerger<'_, 'o> {
+    /// Returns the first `limit` live keys, or `None` if the command exceeds its cost budget.
+    fn keys(
+        &mut self,
+        overlay_keys: impl Iterator<Item = &'o [u8]>,
+    ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
+        let mut keys = Vec::new();
+        while keys.len() < self.limit {
+            let ordering = match (overlay_keys.peek(), self.stored.key()) {
+                (None, None) => break,
+                (Some(_), None) => self.scan_order,
+                (None, Some(_)) => self.scan_order.reverse(),
+                (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
+            };
+            let advance_stored = ordering != self.scan_order;
+            let found = if ordering != self.scan_order.reverse() {
+                let key = overlay_keys.next().expect("peeked");
+                // A write in the overlay takes precedence over the row in RocksDB.
+                let (position, is_live) = self.lookup.last_write(key, self.time);
+                if !is_live && position >= self.record_first_write {
+                    self.budget.charge_skipped_key(key);
+                }
+                is_live.then_some(key)
+            } else {
+                self.stored.live_key(self.time)?
+            };
+            if let Some(key) = found {
+                if !self.budget.charge_range_key(key) {
+                    return Ok(None);
+                }
+                keys.push(key.to_vec());
+            }
+            if advance_stored {
+                self.stored.advance();
+            }
+        }
+        self.stored.check_status()?;
+        Ok(Some(keys))
+    }
+}
+
+/// Iterates over the client keys of a range in RocksDB, without their prefix.
+struct StoredKeyIterator<'d> {
+    /// `None` if the range is empty.
+    iterator: Option<DBRawIterator<'d>>,
+    from_end: bool,
+}
+
+impl<'d> StoredKeyIterator<'d> {
+    fn new(
+        database: &'d Database,
+        keyspace: u32,
+        (first, end): (&[u8], &[u8]),
+        from_end: bool,
+    ) -> StoredKeyIterator<'d> {
+        let iterator = (first < end).then(|| {
+            let mut options = ReadOptions::default();
+            options.set_iterate_lower_bound([&data_prefix(keyspace)[..], first].concat());
+            options.set_iterate_upper_bound([&data_prefix(keyspace)[..], end].concat());
+            let mut iterator = database.db.raw_iterator_opt(options);
+            if from_end {
+                iterator.seek_to_last()
+            } else {
+                iterator.seek_to_first()
+            }
+            iterator
+        });
+        StoredKeyIterator { iterator, from_end }
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        let key = self.iterator.as_ref()?.key()?;
+        Some(&key[PREFIX_BYTES..])
+    }
+
+    fn live_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
+        let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
+            return Ok(None);
+        };
+        Ok(StoredValue::parse_if_live(row, time)?.and(self.key()))
+    }
+
+    fn advance(&mut self) {
+        match &mut self.iterator {
+            Some(iterator) if self.from_end => iterator.prev(),
+            Some(iterator) => iterator.next(),
+            None => {}
+        }
+    }
+
+    /// Fails if the iterator stopped because of an error.
+    fn check_status(&self) -> Result<(), StoreError> {
+        match &self.iterator {
+            Some(iterator) => Ok(iterator.status()?),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! A cache of key ranges that are known to be empty, so that deleteRange does not scan them again.
+//!
+//! RocksDB keeps a tombstone for each deleted key until a compaction drops it, and every scan has
+//! to skip these tombstones. Without this cache, repeatedly popping the head of a queue or clearing
+//! a prefix would get slower each time.
+//!
+//! The *open apply batch* holds the writes that are executed but not yet in RocksDB. It is *closed*
+//! just before it is written.
+//!
+//! SAFETY: deleteRange skips the cached ranges in RocksDB.
+//! Claim:   it finds the same keys as it would without the cache.
+//! Why:     every RocksDB row in a cached range has expired or is shadowed by a write in the open
+//!          apply batch, which deleteRange always scans. This holds when the range is added,
+//!          because its keys were just deleted, and until the apply batch is written. When the
+//!          apply batch closes, each range is cut off before the first key that the batch has put
+//!          into it and not deleted again.
+//! Assumes: `undo` drops the ranges of a failed `Store::execute` call, whose deletions are
+//!          reverted. No range is scanned while a closed apply batch is unwritten (`Busy`). A group
+//!          whose state is replaced by a snapshot gets a new cache.
+//! Tested:  tests/store/execute.rs, a_put_invalidates_the_empty_range_cache; tests/store/model.rs.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::overlay::{Overlay, Value};
+use crate::command::limits::KEY_BYTES_MAX;
+
+/// Sorts after every valid key.
+const AFTER_ALL_KEYS: [u8; KEY_BYTES_MAX + 1] = [0xFF; KEY_BYTES_MAX + 1];
+/// The cache is cleared when it reaches this size, because more ranges make every put slower.
+const RANGES_MAX: usize = 256;
+
+#[derive(Default)]
+pub(in crate::store) struct EmptyRanges {
+    /// Maps each range's first key to its exclusive end. Ranges neither overlap nor touch.
+    ranges: BTreeMap<Vec<u8>, Vec<u8>>,
+    added_in_this_call: bool,
+}
+
+impl EmptyRanges {
+    /// Called at the start of `Store::execute`.
+    pub(in crate::store) fn begin(&mut self) {
+        self.added_in_this_call = false;
+    }
+
+    /// Called when the deletions of the current call are reverted. Clears the cache if the call
+    /// added to it.
+    pub(in crate::store) fn undo(&mut self) {
+        if self.added_in_this_call {
+            self.ranges.clear();
+        }
+    }
+
+    /// Records that all keys in `[first, end)` are deleted. An empty `end` is unbounded.
+    pub(in crate::store) fn add(&mut self, first: &[u8], end: &[u8]) {
+        let (mut first, mut end) = (first.to_vec(), end_or_max(end).to_vec());
+        if first >= end {
+            return;
+        }
+        while let Some((from, to)) = self.last_range_before(Bound::Included(&end[..])) {
+            if *to < first {
+                break;
+            }
+            let from = from.clone();
+            end = end.max(self.ranges.remove(&from).expect("just found"));
+            first = first.min(from);
+        }
+        if self.ranges.len() >= RANGES_MAX {
+            self.ranges.clear();
+        }
+        self.ranges.insert(first, end);
+        self.added_in_this_call = true;
+    }
+
+    /// Removes the parts known to be empty from both ends of `[first, end)`, and returns the
+    /// remaining range.
+    pub(in crate::store) fn trim<'r>(
+        &'r self,
+        first: &'r [u8],
+        end: &'r [u8],
+    ) -> (&'r [u8], &'r [u8]) {
+        let (mut first, mut end) = (first, end_or_max(end));
+        if let Some((_, to)) = self.last_range_before(Bound::Included(first)) {
+            first = first.max(to);
+        }
+        if let Some((from, to)) = self.last_range_before(Bound::Excluded(end))
+            && &to[..] >= end
+        {
+            end = end.min(from);
+        }
+        (first, end)
+    }
+
+    /// Called when the apply batch closes. Cuts each range off before the first key in it whose
+    /// last write in `overlay` is a put.
+    pub(in crate::store) fn close(&mut self, overlay: &mut Overlay) {
+        for position in 0..overlay.writes().len() {
+            if self.ranges.is_empty() {
+                return;
+            }
+            let write = overlay.writes()[position];
+            if matches!(write.value, Value::Absent) {
+                continue;
+            }
+            let key = overlay.key(&write);
+            let Some((from, to)) = self.last_range_before(Bound::Included(key)) else {
+                continue;
+            };
+            if key >= &to[..] {
+                continue;
+            }
+            let (from, key) = (from.clone(), key.to_vec());
+            if overlay.find(&key) != Some(position) {
+                continue; // superseded by a later write
+            }
+            if from == key {
+                self.ranges.remove(&from);
+            } else {
+                self.ranges.insert(from, key);
+            }
+        }
+    }
+
+    fn last_range_before(&self, key: Bound<&[u8]>) -> Option<(&Vec<u8>, &Vec<u8>)> {
+        self.ranges
+            .range::<[u8], _>((Bound::Unbounded, key))
+            .next_back()
+    }
+}
+
+fn end_or_max(end: &[u8]) -> &[u8] {
+    if end.is_empty() { &AFTER_ALL_KEYS } else { end }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EmptyRanges, Overlay};
+
+    #[test]
+    fn adjacent_ranges_merge_and_trim_shortens_both_ends() {
+        let mut empty_ranges = EmptyRanges::default();
+        for (first, end) in [("b", "c"), ("e", "f"), ("c", "d"), ("x", "")] {
+            empty_ranges.add(first.as_bytes(), end.as_bytes());
+        }
+        let trim = |first: &str, end: &str| {
+            let (first, end) = empty_ranges.trim(first.as_bytes(), end.as_bytes());
+            let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
+            (first < end).then(|| (text(first), text(end)))
+        };
+        let some = |first: &str, end: &str| Some((first.to_string(), end.to_string()));
+        assert_eq!(trim("b", "d"), None);
+        assert_eq!(trim("bb", "cc"), None);
+        assert_eq!(trim("y", ""), None);
+        assert_eq!(trim("a", "cc"), some("a", "b"));
+        assert_eq!(trim("b", "ee"), some("d", "e"));
+        assert_eq!(trim("d", "e"), some("d", "e"));
+        assert_eq!(trim("a", "g"), some("a", "g"));
+        assert_eq!(trim("f", ""), some("f", "x"));
+        empty_ranges.add(b"a", b"xx");
+        let (first, end) = empty_ranges.trim(b"a", b"");
+        assert!(first >= end && empty_ranges.ranges.len() == 1);
+    }
+
+    #[test]
+    fn closing_the_apply_batch_truncates_a_range_at_its_first_live_key() {
+        let mut empty_ranges = EmptyRanges::default();
+        empty_ranges.add(b"a", b"z");
+        let mut overlay = Overlay::default();
+        overlay.put(b"b", 1, b"");
+        overlay.put(b"m", 2, b"");
+        overlay.put(b"k", 3, b"");
+        overlay.delete(b"b", 4);
+        empty_ranges.close(&mut overlay);
+        assert_eq!(empty_ranges.trim(b"a", b"z"), (&b"k"[..], &b"z"[..]));
+        overlay.put(b"a", 5, b"");
+        empty_ranges.close(&mut overlay);
+        assert!(empty_ranges.ranges.is_empty());
+    }
+}

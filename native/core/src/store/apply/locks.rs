@@ -1,0 +1,169 @@
+//! The distributed locks that clients use; the locks of cross-shard transactions are in `txn`. A
+//! held lock is a key with a TTL: the holder chooses its value, and its revision is the fencing
+//! token. Times are log time, the replicated clock that each Raft entry carries.
+//!
+//! Every key with a TTL has a *timer row* that schedules its expiry. A lock's holder and wait queue
+//! are stored in that row, so a shard split keeps them with the key:
+//!
+//! ```text
+//! | holder's request id, 16 bytes | token u64 | then for each waiter: request id, 16 bytes | expiry log time u64 |
+//! ```
+//! SAFETY: a lock has at most one holder, and each later holder has a higher token.
+//! Claim:   a lock is granted only while its key is absent. Only the request that acquired it can
+//!          renew or release it.
+//! Why:     a request holds the lock exactly while the key is live with the revision that the
+//!          request received. The revisions of a key only increase.
+//! Assumes: a shard created by a split continues from its parent's revision, and a restored cluster
+//!          starts far above the revision of its backup.
+//! Tested:  tests/store/locks.rs
+
+use super::executor::Executor;
+use super::results::Outcome;
+use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
+use crate::store::StoreError;
+use crate::store::db::keys::{NEVER, split_u64};
+use crate::store::watch::change_log::change;
+
+/// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
+const WAITERS_MAX: usize = 1_024;
+
+/// A random id that the client chooses. It lets a retried request keep its position in the queue.
+type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
+
+/// The state of a lock at the log entry that is being executed.
+pub(in crate::store) struct LockState {
+    /// The revision and expiry time of the lock's key, or `None` if the lock is free.
+    revision_and_expiry: Option<(u64, u64)>,
+    /// `None` if the lock is free, or if an ordinary write created its key.
+    holder: Option<RequestId>,
+    /// The waiters in FIFO order. Each has the log time at which it is dropped unless it renews its
+    /// request.
+    waiters: Vec<(RequestId, u64)>,
+}
+
+impl Executor<'_> {
+    /// Executes a lock, renew or unlock command. The result of lock and renew is the fencing token
+    /// if the request holds the lock. The result of unlock is 1 if the request held it.
+    pub(in crate::store) fn execute_lock(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            self.result_builder.push_outcome(rejection);
+            return Ok(());
+        }
+        let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
+        let (&request_id, value) = command.value.split_first_chunk().expect("verified");
+        let mut state = self.load_lock_state(name, revision)?;
+        let held_by_request = state
+            .revision_and_expiry
+            .filter(|_| state.holder == Some(request_id));
+        let is_next = state
+            .waiters
+            .first()
+            .is_none_or(|(first, _)| *first == request_id);
+        match (command.kind, held_by_request) {
+            (kind::UNLOCK, _) => {
+                if held_by_request.is_some() {
+                    self.open_batch.overlay.delete(name, revision);
+                    (state.revision_and_expiry, state.holder) = (None, None);
+                }
+                state.waiters.retain(|(waiter, _)| *waiter != request_id);
+                self.result_builder
+                    .push_outcome(Outcome::number(held_by_request.is_some().into()));
+            }
+            // A renewal, or a retried lock command, by the current holder.
+            (_, Some((token, _))) => {
+                self.update_expiry(name, expires_at)?;
+                state.revision_and_expiry = Some((token, expires_at));
+                self.result_builder
+                    .push_outcome(Outcome::number(token as i64));
+            }
+            (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
+            _ if state.revision_and_expiry.is_none() && is_next => {
+                self.open_batch.overlay.put(name, revision, value);
+                self.open_batch.overlay.last_write().expires_at = expires_at;
+                (state.revision_and_expiry, state.holder) =
+                    (Some((revision, expires_at)), Some(request_id));
+                state.waiters.retain(|(waiter, _)| *waiter != request_id);
+                self.result_builder
+                    .push_outcome(Outcome::number(revision as i64));
+            }
+            _ => self.enqueue_waiter(&mut state, request_id, expires_at),
+        }
+        self.save_lock_state(name, &state);
+        Ok(())
+    }
+
+    /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
+    /// command's result is the position in the change log (the stream that serves watches) from
+    /// which the client watches for `LOCK_AVAILABLE`.
+    fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
+        let count = state.waiters.len();
+        match state
+            .waiters
+            .iter_mut()
+            .find(|(waiter, _)| *waiter == request_id)
+        {
+            Some((_, waiter_expiry)) => *waiter_expiry = expires_at,
+            None if count < WAITERS_MAX => state.waiters.push((request_id, expires_at)),
+            None => {} // the queue is full; the client will retry
+        }
+        self.return_change_log_position();
+    }
+
+    /// Loads the state of a lock, and drops an expired holder and expired waiters.
+    pub(in crate::store) fn load_lock_state(
+        &mut self,
+        name: &[u8],
+        revision: u64,
+    ) -> Result<LockState, StoreError> {
+        let revision_and_expiry = self.delete_if_expired(name, revision)?;
+        let timer = self.timer(name)?;
+        let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
+        self.budget.charge(bytes.len());
+        let mut slots = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|slot| {
+            let (&request_id, number) = slot.split_first_chunk()?;
+            Some((request_id, split_u64(number)?.0))
+        });
+        let holder = slots.next().filter(|(_, token)| {
+            revision_and_expiry.is_some_and(|(revision, _)| revision == *token)
+        });
+        Ok(LockState {
+            revision_and_expiry,
+            holder: holder.map(|(request_id, _)| request_id),
+            waiters: slots
+                .filter(|(_, expires_at)| *expires_at > self.time)
+                .collect(),
+        })
+    }
+
+    /// Stores the lock's state in its timer, which is due when the key or the first waiter expires.
+    /// If the lock is free, notifies the first waiter through the change log.
+    pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
+        let first_waiter = state.waiters.first();
+        if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {
+            self.emit_event(change::LOCK_AVAILABLE, 0, request_id, &[]);
+        }
+        let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
+        let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {
+            expires_at.min(*waiter_expiry)
+        });
+        if due == NEVER {
+            return self.open_batch.timers.delete(name, NEVER);
+        }
+        let mut bytes = Vec::new();
+        if state.holder.is_some() || first_waiter.is_some() {
+            let holder = state
+                .holder
+                .map(|request_id| (request_id, token))
+                .unwrap_or_default();
+            for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
+                bytes.extend_from_slice(request_id);
+                bytes.extend_from_slice(&number.to_le_bytes());
+            }
+        }
+        self.open_batch.timers.put(name, due, &bytes);
+    }
+}

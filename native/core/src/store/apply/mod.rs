@@ -1,0 +1,23 @@
+//! Applies committed log entries in two steps: `executor` runs their commands in memory, and
+//! `writer` writes the effects to RocksDB. Includes the commands, and the client sessions that
+//! deduplicate retries. Start reading at `executor.rs`.
+
+pub(super) mod apply_batch;
+pub(super) mod apply_state;
+pub(super) mod commands;
+pub(super) mod cost;
+pub(super) mod delete_range;
+pub(super) mod empty_ranges;
+pub(super) mod executor;
+pub(super) mod journal;
+pub(super) mod locks;
+pub(super) mod lookup;
+pub(super) mod overlay;
+pub(super) mod redis;
+pub(super) mod responses;
+pub(super) mod results;
+pub(super) mod sessions;
+pub(super) mod staged_sessions;
+pub(super) mod transact;
+pub(super) mod users;
+pub(super) mod writer;

@@ -1,0 +1,400 @@
+//! An in-memory layer of writes over the contents of RocksDB. It holds the writes of an *apply
+//! batch*: the log entries that have been executed, but not yet written to RocksDB.
+//!
+//! Writes are appended in log order, and a *position* is an index into that list. The last write of
+//! a key wins, and undo truncates the list. A put that reads nothing costs one push, because the
+//! key index is built lazily on the first lookup.
+//!
+//! Keys and values are copied, because the apply batch outlives the log buffers that they come
+//! from. Borrowing would save about 20 ns per command, but would keep whole log buffers alive for a
+//! few bytes.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::ops::Bound;
+
+use rustc_hash::{FxBuildHasher, FxHashMap};
+
+use crate::store::db::keys::{NEVER, StoredValue};
+
+/// Ends a chain of writes with the same key hash.
+const NO_WRITE: u32 = u32::MAX;
+/// The size of a write without its key and value, in memory and in a `WriteBatch`.
+const WRITE_OVERHEAD_BYTES: usize = 48;
+/// Limits on the capacity that `clear` retains for the next apply batch.
+const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
+const RETAINED_WRITES_MAX: usize = 256 * 1024;
+
+/// A range of `Overlay::bytes`. An apply batch is always far smaller than 4 GiB.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Span {
+    start: u32,
+    end: u32,
+}
+
+/// The value of a key after a write.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) enum Value {
+    Absent,
+    Bytes(Span),
+    /// The first `length` bytes of one of `Overlay::buffers`. Appends produce this form.
+    Buffer {
+        buffer: u32,
+        length: u32,
+    },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct Write {
+    key: Span,
+    pub(in crate::store) revision: u64,
+    pub(in crate::store) value: Value,
+    /// The log time (replicated clock) at which the key expires, or `NEVER`.
+    pub(in crate::store) expires_at: u64,
+    /// The cause that is reported to watchers (see `change_log::cause`). Zero for an ordinary
+    /// write.
+    pub(in crate::store) cause: u8,
+    /// True if only the TTL changed.
+    pub(in crate::store) is_touch: bool,
+    /// The position of the previous write with the same key hash. Set when this write is indexed.
+    previous_with_hash: u32,
+}
+
+#[derive(Default)]
+pub(in crate::store) struct Overlay {
+    writes: Vec<Write>,
+    /// The arena that holds keys and values.
+    bytes: Vec<u8>,
+    /// Values that appends have produced. Each has its own allocation, so that it can grow in
+    /// place.
+    buffers: Vec<Vec<u8>>,
+    /// Maps a key hash to the position of its last write among the first `indexed_count` writes.
+    index: FxHashMap<u64, u32>,
+    indexed_count: usize,
+    /// The keys of the first `sorted_count` writes. All of these writes are also indexed.
+    sorted_keys: BTreeSet<Box<[u8]>>,
+    sorted_count: usize,
+    /// The total size of the buffers, without bytes left over from undone appends.
+    buffer_bytes: usize,
+}
+
+/// A point to which `undo` can revert the overlay.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Savepoint {
+    writes: usize,
+    bytes: usize,
+    buffers: usize,
+    buffer_bytes: usize,
+}
+
+impl Overlay {
+    #[inline]
+    pub(in crate::store) fn put(&mut self, key: &[u8], revision: u64, value: &[u8]) {
+        let value = self.store_bytes(value);
+        self.push(key, revision, Value::Bytes(value));
+    }
+
+    #[inline]
+    pub(in crate::store) fn delete(&mut self, key: &[u8], revision: u64) {
+        self.push(key, revision, Value::Absent);
+    }
+
+    /// Puts the concatenation of `existing` and `suffix`.
+    pub(in crate::store) fn put_concatenated(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        existing: &[u8],
+        suffix: &[u8],
+    ) {
+        let value = self.add_buffer([existing, suffix].concat());
+        self.push(key, revision, value);
+    }
+
+    /// Appends `suffix` to the value of the write at `position`, which must be the last write of
+    /// `key`.
+    ///
+    /// A buffer grows in place, and older writes refer only to a prefix of it. Any bytes beyond the
+    /// last write's length come from an undone append, and are dropped here.
+    pub(in crate::store) fn put_appended(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        position: usize,
+        suffix: &[u8],
+    ) {
+        let value = match self.writes[position].value {
+            Value::Absent => Value::Bytes(self.store_bytes(suffix)),
+            Value::Bytes(span) => {
+                let joined = [self.span_bytes(span), suffix].concat();
+                self.add_buffer(joined)
+            }
+            Value::Buffer { buffer, length } => {
+                let bytes = &mut self.buffers[buffer as usize];
+                bytes.truncate(length as usize);
+                bytes.extend_from_slice(suffix);
+                self.buffer_bytes += suffix.len();
+                Value::Buffer {
+                    buffer,
+                    length: bytes.len() as u32,
+                }
+            }
+        };
+        self.push(key, revision, value);
+    }
+
+    fn add_buffer(&mut self, bytes: Vec<u8>) -> Value {
+        let value = Value::Buffer {
+            buffer: self.buffers.len() as u32,
+            length: bytes.len() as u32,
+        };
+        self.buffer_bytes += bytes.len();
+        self.buffers.push(bytes);
+        value
+    }
+
+    #[inline]
+    fn store_bytes(&mut self, bytes: &[u8]) -> Span {
+        let start = self.bytes.len() as u32;
+        self.bytes.extend_from_slice(bytes);
+        let end = u32::try_from(self.bytes.len()).expect("an apply batch is smaller than 4 GiB");
+        Span { start, end }
+    }
+
+    #[inline]
+    fn push(&mut self, key: &[u8], revision: u64, value: Value) {
+        let key = self.store_bytes(key);
+        self.writes.push(Write {
+            key,
+            revision,
+            value,
+            expires_at: NEVER,
+            cause: 0,
+            is_touch: false,
+            previous_with_hash: NO_WRITE,
+        });
+    }
+
+    /// Returns the most recent write, so that the caller can set its expiry time or cause.
+    pub(in crate::store) fn last_write(&mut self) -> &mut Write {
+        self.writes
+            .last_mut()
+            .expect("the caller has just added a write")
+    }
+
+    #[inline]
+    pub(in crate::store) fn stored_value(&self, write: &Write) -> Option<StoredValue<'_>> {
+        Some(StoredValue {
+            revision: write.revision,
+            expires_at: write.expires_at,
+            bytes: self.value_bytes(write.value)?,
+        })
+    }
+
+    /// Returns the approximate memory use, which is at least the size of the resulting
+    /// `WriteBatch`. Appends to one value share its bytes.
+    pub(in crate::store) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_OVERHEAD_BYTES
+    }
+
+    pub(in crate::store) fn writes(&self) -> &[Write] {
+        &self.writes
+    }
+
+    #[inline]
+    fn span_bytes(&self, span: Span) -> &[u8] {
+        &self.bytes[span.start as usize..span.end as usize]
+    }
+
+    #[inline]
+    pub(in crate::store) fn key(&self, write: &Write) -> &[u8] {
+        self.span_bytes(write.key)
+    }
+
+    /// Returns the bytes of `value`, or `None` for a deletion.
+    pub(in crate::store) fn value_bytes(&self, value: Value) -> Option<&[u8]> {
+        match value {
+            Value::Absent => None,
+            Value::Bytes(span) => Some(self.span_bytes(span)),
+            Value::Buffer { buffer, length } => {
+                Some(&self.buffers[buffer as usize][..length as usize])
+            }
+        }
+    }
+
+    /// Returns the position of the last write of `key`.
+    pub(in crate::store) fn find(&mut self, key: &[u8]) -> Option<usize> {
+        if self.writes.is_empty() {
+            return None;
+        }
+        self.index_all();
+        self.lookup(key)
+    }
+
+    fn index_all(&mut self) {
+        for position in self.indexed_count..self.writes.len() {
+            let hash = hash(self.key(&self.writes[position]));
+            let previous = self.index.insert(hash, position as u32);
+            self.writes[position].previous_with_hash = previous.unwrap_or(NO_WRITE);
+        }
+        self.indexed_count = self.writes.len();
+    }
+
+    fn lookup(&self, key: &[u8]) -> Option<usize> {
+        let mut position = *self.index.get(&hash(key))?;
+        while position != NO_WRITE {
+            let write = &self.writes[position as usize];
+            if self.key(write) == key {
+                return Some(position as usize);
+            }
+            position = write.previous_with_hash;
+        }
+        None
+    }
+
+    /// Returns the written keys within `bounds` in order, and a handle for looking up their last
+    /// writes.
+    pub(in crate::store) fn keys_within(
+        &mut self,
+        bounds: (Bound<&[u8]>, Bound<&[u8]>),
+    ) -> (impl DoubleEndedIterator<Item = &[u8]>, Lookup<'_>) {
+        self.index_all();
+        for position in self.sorted_count..self.writes.len() {
+            let key = self.key(&self.writes[position]).into();
+            self.sorted_keys.insert(key);
+        }
+        self.sorted_count = self.writes.len();
+        let this: &Overlay = self;
+        let sorted_keys = this.sorted_keys.range::<[u8], _>(bounds);
+        (sorted_keys.map(|key| &key[..]), Lookup(this))
+    }
+
+    pub(in crate::store) fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            writes: self.writes.len(),
+            bytes: self.bytes.len(),
+            buffers: self.buffers.len(),
+            buffer_bytes: self.buffer_bytes,
+        }
+    }
+
+    /// Discards all writes since `savepoint`.
+    pub(in crate::store) fn undo(&mut self, savepoint: Savepoint) {
+        while self.writes.len() > savepoint.writes {
+            let write = self
+                .writes
+                .pop()
+                .expect("the loop condition implies a write");
+            if self.writes.len() < self.indexed_count {
+                self.unindex(&write);
+            }
+        }
+        self.indexed_count = self.indexed_count.min(savepoint.writes);
+        self.sorted_count = self.sorted_count.min(savepoint.writes);
+        self.bytes.truncate(savepoint.bytes);
+        self.buffers.truncate(savepoint.buffers);
+        self.buffer_bytes = savepoint.buffer_bytes;
+    }
+
+    /// Removes `write` from the indexes. It must be the last indexed write, and already popped from
+    /// `writes`.
+    fn unindex(&mut self, write: &Write) {
+        let hash = hash(self.key(write));
+        match write.previous_with_hash {
+            NO_WRITE => self.index.remove(&hash),
+            previous => self.index.insert(hash, previous),
+        };
+        if self.writes.len() < self.sorted_count && self.lookup(self.key(write)).is_none() {
+            let span = write.key.start as usize..write.key.end as usize;
+            self.sorted_keys.remove(&self.bytes[span]);
+        }
+    }
+
+    /// Removes all writes, and retains a bounded capacity for reuse.
+    pub(in crate::store) fn clear(&mut self) {
+        self.writes.clear();
+        self.writes.shrink_to(RETAINED_WRITES_MAX);
+        self.bytes.clear();
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
+        self.buffers.clear();
+        self.index.clear();
+        self.index.shrink_to(RETAINED_WRITES_MAX);
+        self.sorted_keys.clear();
+        (self.indexed_count, self.sorted_count, self.buffer_bytes) = (0, 0, 0);
+    }
+}
+
+fn hash(key: &[u8]) -> u64 {
+    FxBuildHasher.hash_one(key)
+}
+
+/// Read-only access to an overlay whose writes are all indexed.
+pub(in crate::store) struct Lookup<'o>(&'o Overlay);
+
+impl Lookup<'_> {
+    /// Returns the position of the last write of `key`, and whether the key is live at `time`.
+    /// Panics if `key` has no write.
+    pub(in crate::store) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
+        let position = self.0.lookup(key).expect("the key came from this overlay");
+        let stored = self.0.stored_value(&self.0.writes[position]);
+        (
+            position,
+            stored.is_some_and(|stored| stored.expires_at > time),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Bound;
+
+    use super::Overlay;
+
+    /// Returns the overlay's keys in order, with their current values.
+    fn contents(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+        let (keys, _) = overlay.keys_within((Bound::Unbounded, Bound::Unbounded));
+        let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
+        keys.into_iter()
+            .map(|key| {
+                let position = overlay.find(&key).expect("a write");
+                let value = overlay.value_bytes(overlay.writes()[position].value);
+                let value = value.map(<[u8]>::to_vec);
+                (key, value)
+            })
+            .collect()
+    }
+
+    #[test]
+    fn undo_restores_the_contents_whether_or_not_the_writes_were_indexed() {
+        for (index_before, index_after) in
+            [(false, false), (false, true), (true, false), (true, true)]
+        {
+            let mut overlay = Overlay::default();
+            overlay.put(b"a", 1, b"1");
+            overlay.put_concatenated(b"b", 2, b"2", b"2");
+            overlay.delete(b"c", 3);
+            let before = index_before.then(|| contents(&mut overlay));
+            let (savepoint, bytes) = (overlay.savepoint(), overlay.memory_bytes());
+            overlay.delete(b"a", 4);
+            overlay.put(b"c", 5, b"5");
+            overlay.put(b"d", 6, b"6");
+            let position = overlay.find(b"b").expect("written");
+            overlay.put_appended(b"b", 7, position, b"7");
+            if index_after {
+                assert_eq!(contents(&mut overlay).len(), 4);
+            }
+            overlay.undo(savepoint);
+            let expected = [
+                (b"a".to_vec(), Some(b"1".to_vec())),
+                (b"b".to_vec(), Some(b"22".to_vec())),
+                (b"c".to_vec(), None),
+            ];
+            assert_eq!(contents(&mut overlay), expected);
+            assert_eq!(before.unwrap_or(expected.to_vec()), expected);
+            assert_eq!((overlay.find(b"d"), overlay.memory_bytes()), (None, bytes));
+            let position = overlay.find(b"b").expect("written");
+            overlay.put_appended(b"b", 8, position, b"8");
+            assert_eq!(contents(&mut overlay)[1].1, Some(b"228".to_vec()));
+        }
+    }
+}

@@ -1,0 +1,350 @@
+//! Executes a Redis request (one or more Redis commands, a MULTI block or a script) atomically, as
+//! one eraft command. `crate::redis` implements the Redis semantics, and accesses keys through this
+//! module's implementation of `KeyAccess`.
+//!
+//! SAFETY: an aborted request has no effects.
+//! Claim:   if a request exceeds its cost budget (see `cost.rs`), or uses a key that is in another
+//!          shard or that its user may not access, no key changes and no pub/sub message is
+//!          published.
+//! Why:     its writes are rolled back, and its messages are buffered until it succeeds.
+//! Assumes: a script cannot catch `RedisError::Abort`.
+//! Tested:  test/redis/scripts.test.ts
+
+use super::executor::Executor;
+use crate::command::limits::KEY_BYTES_MAX;
+use crate::command::{Command, Commands, flag, kind};
+use crate::redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
+use crate::store::StoreError;
+use crate::store::db::keys::NEVER;
+use crate::store::watch::change_log::change;
+
+/// The fixed cost of reading or writing a key, expressed in bytes.
+const KEY_COST: usize = 256;
+const MESSAGE_COST: usize = 1024;
+/// The limit on prefixes in an ACL scope. Further prefixes are ignored.
+const PREFIXES_MAX: usize = 64;
+const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
+
+const CROSS_SHARD_LISTING: RedisError = RedisError::Abort(
+    "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
+);
+
+const FORBIDDEN: RedisError = RedisError::Abort(
+    "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
+);
+
+/// An encoded list of the key prefixes that a request may use. `None` allows every key.
+#[derive(Clone, Copy)]
+struct AclScope<'c>(Option<&'c [u8]>);
+
+impl AclScope<'_> {
+    fn check(self, key: &[u8]) -> RedisResult<()> {
+        let is_within = |list| {
+            list_items(list)
+                .take(PREFIXES_MAX)
+                .any(|prefix| key.starts_with(prefix))
+        };
+        self.0.is_none_or(is_within).then_some(()).ok_or(FORBIDDEN)
+    }
+}
+
+/// How the request ended. It is returned in the `revision` field of the result.
+enum RedisStatus {
+    Done,
+    WatchedKeyChanged,
+    RolledBack,
+    /// Rolled back, because the request used a key that it had not declared in a sub-command, and
+    /// that is locked or in another shard. The result's value is that key, so that the retry can
+    /// declare it.
+    KeyInaccessible,
+}
+
+impl Executor<'_> {
+    /// Executes a Redis command, and consumes its sub-commands (declared and watched keys) from
+    /// `sub_commands`.
+    pub(in crate::store) fn execute_redis(
+        &mut self,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let sub_commands = sub_commands.take(command.sub_command_count.into());
+        let watched: Vec<_> = sub_commands
+            .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
+            .collect();
+        if let Some(rejection) = self.budget.rejection() {
+            self.result_builder.push_outcome(rejection);
+            return Ok(());
+        }
+        let savepoint = self.open_batch.key_savepoint();
+        let mut list = list_items(command.value);
+        let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
+        let mut next_acl_scope =
+            || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
+        let mut key_access = ExecutorKeyAccess {
+            executor: self,
+            readable: next_acl_scope(),
+            writable: next_acl_scope(),
+            revision,
+            messages: Vec::new(),
+            message_cost: MESSAGE_COST + command.key.len(),
+            inaccessible_key: None,
+            store_error: None,
+        };
+        let result = run_commands(
+            Request {
+                keys: &mut key_access,
+                received_at_ms: command.number,
+            },
+            command,
+            list,
+            &watched,
+        );
+        let ExecutorKeyAccess {
+            messages,
+            inaccessible_key,
+            store_error,
+            ..
+        } = key_access;
+        store_error.map_or(Ok(()), Err)?;
+        let (status, bytes) = match result {
+            Ok(result) => {
+                let key_range = &self.context.descriptor.key_range;
+                // Messages reach subscribers as watch events, and watchers see only events whose
+                // key is in this group's range. The fallback is the range's first valid (non-empty)
+                // key.
+                let key = if key_range.contains(command.key) {
+                    command.key
+                } else {
+                    key_range.start.as_slice().max(&[0])
+                };
+                for message in messages {
+                    self.emit_event(change::MESSAGE, revision, key, &message);
+                }
+                result
+            }
+            Err(reason) => {
+                self.open_batch.rollback_keys(savepoint);
+                inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
+                    (RedisStatus::KeyInaccessible, key)
+                })
+            }
+        };
+        self.result_builder
+            .push_entry(Some((status as u64, &bytes)));
+        Ok(())
+    }
+}
+
+/// Runs the request's Redis commands, and returns their replies as an encoded list.
+fn run_commands<'c>(
+    mut request: Request<'_>,
+    command: &Command<'_>,
+    list: impl Iterator<Item = &'c [u8]>,
+    watched: &[Command<'_>],
+) -> Result<(RedisStatus, Vec<u8>), &'static str> {
+    let mut has_changed = false;
+    for watched_key in watched {
+        has_changed |= !request
+            .watch_token(watched_key.key)
+            .is_ok_and(|token| token == watched_key.value);
+    }
+    let status = if has_changed {
+        RedisStatus::WatchedKeyChanged
+    } else {
+        RedisStatus::Done
+    };
+    let mut replies = Vec::new();
+    if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
+        return Ok((status, replies));
+    }
+    for argv in list {
+        let argv: Vec<_> = list_items(argv).collect();
+        let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
+        let reply = request.run(name, args)?;
+        let length_offset = replies.len();
+        replies.extend_from_slice(&[0; 4]);
+        reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
+        if replies.len() > REPLIES_BYTES_MAX {
+            return Err(
+                "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less",
+            );
+        }
+        let length = (replies.len() - length_offset - 4) as u32;
+        replies[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
+    }
+    Ok((status, replies))
+}
+
+/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
+/// item.
+fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = list.split_first_chunk()?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        list = rest;
+        Some(item)
+    })
+}
+
+/// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget. An abort
+/// with an empty message means that the reason is in `inaccessible_key` or `store_error`.
+struct ExecutorKeyAccess<'b, 'a> {
+    executor: &'b mut Executor<'a>,
+    readable: AclScope<'b>,
+    writable: AclScope<'b>,
+    revision: u64,
+    messages: Vec<Vec<u8>>,
+    /// The fixed cost of a message. It includes the command's key, which the change log stores with
+    /// each message.
+    message_cost: usize,
+    inaccessible_key: Option<Vec<u8>>,
+    /// A local error, which must not become the command's result, or replicas would diverge (safety
+    /// rule 6). The log entry is executed again, or the group stops applying its log.
+    store_error: Option<StoreError>,
+}
+
+impl<'a> ExecutorKeyAccess<'_, 'a> {
+    fn with_executor<T>(
+        &mut self,
+        action: impl FnOnce(&mut Executor<'a>) -> Result<T, StoreError>,
+    ) -> RedisResult<T> {
+        action(self.executor).map_err(|error| {
+            self.store_error = Some(error);
+            RedisError::Abort("")
+        })
+    }
+
+    fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
+        if self.executor.can_access(key) {
+            return Ok(());
+        }
+        self.inaccessible_key = Some(key.to_vec());
+        Err(RedisError::Abort(""))
+    }
+
+    fn set_cause(&mut self, event: Event) {
+        self.executor.open_batch.overlay.last_write().cause = event as u8;
+    }
+}
+
+impl KeyAccess for ExecutorKeyAccess<'_, '_> {
+    fn now(&self) -> u64 {
+        self.executor.time
+    }
+
+    fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
+        self.executor.to_participant_time(key, time)
+    }
+
+    fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
+        self.charge(KEY_COST)?;
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        self.readable.check(key)?;
+        self.require_accessible(key)?;
+        let current = self.with_executor(|executor| executor.current(key))?;
+        let entry = current
+            .stored(&self.executor.open_batch.overlay)
+            .map(|stored| Entry {
+                value: stored.bytes.to_vec(),
+                revision: stored.revision,
+                expires: (stored.expires_at != NEVER).then_some(stored.expires_at),
+            });
+        self.executor
+            .budget
+            .charge(entry.as_ref().map_or(0, |entry| entry.value.len()));
+        Ok(entry)
+    }
+
+    fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
+        self.readable.check(prefix)?;
+        // `end` is the first key after all keys with this prefix, or empty if there is none.
+        let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
+        let end = last.map_or(Vec::new(), |index| {
+            [&prefix[..index], &[prefix[index] + 1]].concat()
+        });
+        let key_range = &self.executor.context.descriptor.key_range;
+        if key_range.system || !key_range.covers(prefix, &end) {
+            let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
+                && !key_range.contains_client_key(prefix);
+            // The request is retried in that shard.
+            self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
+            return Err(CROSS_SHARD_LISTING);
+        }
+        if self
+            .executor
+            .open_batch
+            .txn_locks
+            .blocks_range(prefix, &end, u64::MAX)
+        {
+            return Err(RedisError::Abort(
+                "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
+            ));
+        }
+        if self.executor.budget.begin_range_scan().is_some() {
+            return Err(RedisError::Abort(
+                "TRYAGAIN keys were listed too often at once; nothing was changed",
+            ));
+        }
+        self.with_executor(|executor| executor.list_keys(prefix, &end, None, false))?
+            .ok_or(BUDGET_EXCEEDED)
+    }
+
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()> {
+        self.writable.check(key)?;
+        self.require_accessible(key)?;
+        self.charge(KEY_COST + key.len() + value.len())?;
+        self.executor
+            .open_batch
+            .overlay
+            .put(key, self.revision, value);
+        self.executor
+            .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
+        self.set_cause(event);
+        Ok(())
+    }
+
+    fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
+        self.writable.check(key)?;
+        self.executor.open_batch.overlay.delete(key, self.revision);
+        self.set_cause(event);
+        Ok(())
+    }
+
+    fn set_expiry(&mut self, key: &[u8], expires_at: Option<u64>, event: Event) -> RedisResult<()> {
+        self.writable.check(key)?;
+        if self
+            .with_executor(|executor| executor.update_expiry(key, expires_at.unwrap_or(NEVER)))?
+        {
+            self.set_cause(event);
+        }
+        Ok(())
+    }
+
+    fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
+        self.writable.check(channel)?;
+        self.charge(self.message_cost + channel.len() + message.len())?;
+        self.messages
+            .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
+        Ok(())
+    }
+
+    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.executor.budget.charge(bytes);
+        if self.executor.context.mode.no_slowdown {
+            self.with_executor(|executor| executor.budget.check_inline_redis())?;
+        }
+        self.executor
+            .budget
+            .rejection()
+            .map_or(Ok(()), |_| Err(BUDGET_EXCEEDED))
+    }
+}

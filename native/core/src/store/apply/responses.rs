@@ -1,0 +1,114 @@
+//! Encodes the `ResultBatch` for a client batch (the commands that one client sent together) that
+//! was applied, rejected or recognized as a retry. `proto/command.fbs` describes the statuses.
+//! `last_sequence` is the last sequence number that the client's session has applied, or zero
+//! without a session.
+
+use rocksdb::ReadOptions;
+
+use super::executor::Executor;
+use super::sessions::ResultLocation;
+use super::staged_sessions::decode_stored_results;
+use crate::command::BatchView;
+use crate::store::StoreError;
+use crate::store::encode::{ResultBatchHeader, write_result_batch};
+
+pub(in crate::store) const STATUS_APPLIED: u8 = 0;
+pub(in crate::store) const STATUS_UNKNOWN_SESSION: u8 = 1;
+pub(in crate::store) const STATUS_SEQUENCE_GAP: u8 = 2;
+pub(in crate::store) const STATUS_RESULTS_DISCARDED: u8 = 3;
+pub(in crate::store) const STATUS_WRONG_SECRET: u8 = 4;
+/// Another group serves some of the keys, or the batch's `system` flag does not match this group.
+pub(in crate::store) const STATUS_WRONG_SHARD: u8 = 5;
+/// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys of other
+/// shards that were not copied to this one first.
+pub(in crate::store) const STATUS_BLOCKED: u8 = 6;
+
+impl<'a> Executor<'a> {
+    pub(in crate::store) fn reject(
+        &self,
+        out: &mut Vec<u8>,
+        batch: &BatchView<'_>,
+        status: u8,
+        last_sequence: u64,
+    ) {
+        if self.context.mode.wants_results {
+            let blocked_commands = (status == STATUS_BLOCKED)
+                .then(|| self.open_batch.txn_locks.blocked_command_results(batch));
+            write_result_batch(
+                out,
+                ResultBatchHeader {
+                    status,
+                    first_revision: 0,
+                    count: batch.count,
+                    last_sequence,
+                },
+                blocked_commands.unwrap_or_default().results(),
+                &[],
+            );
+        }
+    }
+
+    pub(in crate::store) fn reply(
+        &self,
+        out: &mut Vec<u8>,
+        batch: &BatchView<'_>,
+        status: u8,
+        first_revision: u64,
+        last_sequence: u64,
+    ) {
+        if self.context.mode.wants_results {
+            let header = ResultBatchHeader {
+                status,
+                first_revision,
+                count: batch.count,
+                last_sequence,
+            };
+            let (results, data) = if batch.has_implied_results {
+                (&[][..], &[][..])
+            } else {
+                (self.result_builder.results(), self.result_builder.data())
+            };
+            write_result_batch(out, header, results, data);
+        }
+    }
+
+    /// Replies to a duplicate batch with the results of the original.
+    pub(in crate::store) fn reply_to_duplicate(
+        &self,
+        batch: &BatchView<'_>,
+        header: ResultBatchHeader,
+        location: ResultLocation,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        if location != ResultLocation::Stored {
+            write_result_batch(out, header, &[], &[]);
+            return Ok(());
+        }
+        if let Some(stored) = self.open_batch.staged_sessions.staged_results(batch) {
+            let (results, data) = decode_stored_results(stored)?;
+            write_result_batch(out, header, results, data);
+            return Ok(());
+        }
+        if self.context.has_unwritten_batch {
+            return Err(StoreError::Busy);
+        }
+        let stored = self.context.database.session_result(
+            self.context.descriptor.session_keyspace.id(),
+            batch.session,
+            batch.sequence,
+            self.read_options(),
+        )?;
+        let (results, data) = decode_stored_results(&stored)?;
+        write_result_batch(out, header, results, data);
+        Ok(())
+    }
+
+    pub(in crate::store) fn read_options(&self) -> &'a ReadOptions {
+        let database = self.context.database;
+        if self.context.mode.no_slowdown {
+            &database.cache_only_options
+        } else {
+            &database.disk_options
+        }
+    }
+}

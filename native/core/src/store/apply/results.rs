@@ -1,0 +1,184 @@
+//! Collects the results of one client batch (the commands that one client sent together) during
+//! execution. `proto/command.fbs` describes the `CommandResult` layout, statuses and flags. A
+//! *record* is the Raft log entry that holds the batch.
+
+use crate::command::limits::REPLY_BYTES_MAX;
+use crate::store::encode::RESULT_BYTES;
+
+pub(in crate::store) const OK: u8 = 0;
+pub(in crate::store) const CONDITION_FAILED: u8 = 1;
+pub(in crate::store) const NOT_A_NUMBER: u8 = 2;
+pub(in crate::store) const OVER_LIMIT: u8 = 3;
+/// The command was not executed, but may succeed in a later record. The usual cause is that this
+/// record has used up its cost budget.
+pub(in crate::store) const RETRY_LATER: u8 = 4;
+
+const PRESENT: u8 = 1;
+const IS_CONDITION: u8 = 2;
+const VALUE_OMITTED: u8 = 4;
+
+/// The limit on value bytes returned by one record. Values beyond it are omitted.
+///
+/// Batches with and without a session are counted separately. Every replica stores the results of
+/// session batches, so they must be identical everywhere. They therefore must not depend on the
+/// other batches, for which only some replicas produce results.
+const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The status and numeric result of an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) struct Outcome {
+    pub(in crate::store) status: u8,
+    pub(in crate::store) number: i64,
+}
+
+impl Outcome {
+    pub(in crate::store) const DONE: Outcome = Outcome {
+        status: OK,
+        number: 0,
+    };
+
+    pub(in crate::store) fn number(number: i64) -> Outcome {
+        Outcome { status: OK, number }
+    }
+
+    pub(in crate::store) fn rejected(status: u8) -> Outcome {
+        Outcome { status, number: 0 }
+    }
+}
+
+#[derive(Default)]
+pub(in crate::store) struct ResultBuilder {
+    /// False if neither the caller nor a session needs the results of this batch.
+    is_enabled: bool,
+    /// The encoded `CommandResult`s.
+    results: Vec<u8>,
+    /// The values that the results carry, concatenated.
+    data: Vec<u8>,
+    data_bytes_max: usize,
+    has_session: bool,
+    /// The value bytes that the current record has returned, indexed by `has_session`.
+    record_value_bytes: [usize; 2],
+}
+
+impl ResultBuilder {
+    pub(in crate::store) fn begin_record(&mut self) {
+        self.record_value_bytes = [0; 2];
+    }
+
+    /// Starts a batch. `header_count` counts its commands and sub-commands, each of which produces
+    /// at most one result.
+    pub(in crate::store) fn begin_batch(
+        &mut self,
+        is_enabled: bool,
+        has_session: bool,
+        header_count: usize,
+    ) {
+        self.is_enabled = is_enabled;
+        self.has_session = has_session;
+        self.results.clear();
+        self.data.clear();
+        // 128 bytes are reserved for the fixed part of the `ResultBatch`.
+        self.data_bytes_max = REPLY_BYTES_MAX - 128 - header_count * RESULT_BYTES;
+    }
+
+    pub(in crate::store) fn results(&self) -> &[u8] {
+        &self.results
+    }
+
+    pub(in crate::store) fn data(&self) -> &[u8] {
+        &self.data
+    }
+
+    pub(in crate::store) fn push_outcome(&mut self, outcome: Outcome) {
+        if self.is_enabled {
+            self.push(outcome.status, 0, 0, 0, 0, outcome.number);
+        }
+    }
+
+    /// Adds a successful result that carries a revision and a value, such as the entry that a put
+    /// replaced.
+    pub(in crate::store) fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
+        self.push_entry_result(OK, 0, 0, entry);
+    }
+
+    /// Adds a placeholder result for a transaction, and returns its offset for
+    /// `finish_transaction`.
+    pub(in crate::store) fn begin_transaction(&mut self) -> usize {
+        let offset = self.results.len();
+        self.push_outcome(Outcome::DONE);
+        offset
+    }
+
+    pub(in crate::store) fn push_failed_condition(
+        &mut self,
+        condition_index: u16,
+        entry: Option<(u64, &[u8])>,
+    ) {
+        self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
+    }
+
+    /// Removes the failed conditions of the transaction at `offset`.
+    pub(in crate::store) fn discard_conditions(&mut self, offset: usize, data_length: usize) {
+        if self.is_enabled {
+            self.results.truncate(offset + RESULT_BYTES);
+            self.data.truncate(data_length);
+        }
+    }
+
+    pub(in crate::store) fn finish_transaction(
+        &mut self,
+        offset: usize,
+        failed_count: u16,
+        outcome: Outcome,
+    ) {
+        if self.is_enabled {
+            self.results[offset] = outcome.status;
+            self.results[offset + 2..offset + 4].copy_from_slice(&failed_count.to_le_bytes());
+            self.results[offset + 16..offset + 24].copy_from_slice(&outcome.number.to_le_bytes());
+        }
+    }
+
+    fn push_entry_result(
+        &mut self,
+        status: u8,
+        flags: u8,
+        count: u16,
+        entry: Option<(u64, &[u8])>,
+    ) {
+        if !self.is_enabled {
+            return;
+        }
+        let Some((revision, value)) = entry else {
+            return self.push(status, flags, count, 0, 0, 0);
+        };
+        let spent = &mut self.record_value_bytes[usize::from(self.has_session)];
+        let fits = self.data.len() + value.len() <= self.data_bytes_max
+            && *spent + value.len() <= RECORD_VALUE_BYTES_MAX;
+        let flags = flags | PRESENT | if fits { 0 } else { VALUE_OMITTED };
+        if fits {
+            *spent += value.len();
+            self.data.extend_from_slice(value);
+        }
+        self.push(status, flags, count, value.len() as u32, revision, 0);
+    }
+
+    /// Encodes a `CommandResult` as defined in `proto/command.fbs`.
+    fn push(
+        &mut self,
+        status: u8,
+        flags: u8,
+        count: u16,
+        value_length: u32,
+        revision: u64,
+        number: i64,
+    ) {
+        let mut result = [0; RESULT_BYTES];
+        result[0] = status;
+        result[1] = flags;
+        result[2..4].copy_from_slice(&count.to_le_bytes());
+        result[4..8].copy_from_slice(&value_length.to_le_bytes());
+        result[8..16].copy_from_slice(&revision.to_le_bytes());
+        result[16..24].copy_from_slice(&number.to_le_bytes());
+        self.results.extend_from_slice(&result);
+    }
+}

@@ -1,0 +1,84 @@
+//! The transact command: a list of conditions followed by a list of operations, like an etcd `Txn`
+//! without an else branch. It takes effect only if all its conditions hold and all its operations
+//! succeed.
+
+use super::executor::Executor;
+use super::results::{CONDITION_FAILED, OK, Outcome};
+use crate::command::{Command, Commands, kind};
+use crate::store::StoreError;
+
+impl Executor<'_> {
+    /// Executes a transaction, and consumes its conditions and operations from `sub_commands`. If
+    /// an operation fails, the result's number is that operation's index.
+    pub(in crate::store) fn transact(
+        &mut self,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let result_offset = self.result_builder.begin_transaction();
+        let (savepoint, data_length) = (
+            self.open_batch.key_savepoint(),
+            self.result_builder.data().len(),
+        );
+        let (mut condition_count, mut failed_count, mut operation_count) = (0, 0, 0);
+        let mut outcome = Outcome::DONE;
+        for sub_command in sub_commands
+            .by_ref()
+            .take(command.sub_command_count as usize)
+        {
+            if sub_command.is_condition() {
+                outcome = self.budget.rejection().unwrap_or(outcome);
+                if outcome.status == OK {
+                    failed_count +=
+                        u16::from(!self.condition_holds(&sub_command, condition_count)?);
+                    condition_count += 1;
+                }
+            } else if failed_count == 0 && outcome.status == OK {
+                outcome = self.execute_operation(&sub_command, revision)?;
+                outcome.number = operation_count;
+                operation_count += 1;
+            }
+        }
+        if failed_count > 0 && outcome.status == OK {
+            outcome = Outcome::rejected(CONDITION_FAILED);
+        } else if failed_count > 0 {
+            // The cost budget (see `cost.rs`) ran out before all conditions were checked.
+            self.result_builder
+                .discard_conditions(result_offset, data_length);
+            failed_count = 0;
+        }
+        if outcome.status == OK {
+            outcome = Outcome::DONE;
+        } else {
+            self.open_batch.rollback_keys(savepoint);
+        }
+        self.result_builder
+            .finish_transaction(result_offset, failed_count, outcome);
+        Ok(())
+    }
+
+    /// Checks one condition. If it fails, adds a result with the key's current entry.
+    fn condition_holds(
+        &mut self,
+        condition: &Command<'_>,
+        condition_index: u16,
+    ) -> Result<bool, StoreError> {
+        let current = self.read_and_charge(condition.key)?;
+        let entry = current.entry(&self.open_batch.overlay);
+        let condition_holds = match condition.kind {
+            kind::REVISION_IS => {
+                entry.map_or(0, |(revision, _)| revision) == condition.number as u64
+            }
+            kind::VALUE_IS => entry.is_some_and(|(_, value)| value == condition.value),
+            kind::EXISTS => entry.is_some(),
+            kind::ABSENT => entry.is_none(),
+            kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
+        };
+        if !condition_holds {
+            self.result_builder
+                .push_failed_condition(condition_index, entry);
+        }
+        Ok(condition_holds)
+    }
+}

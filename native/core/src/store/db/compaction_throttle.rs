@@ -1,0 +1,100 @@
+//! Throttles RocksDB compactions while there are few level-0 files, so that they do not add to
+//! request latency.
+//!
+//! An unthrottled compaction occupies a CPU for 20 ms at a time and fills the disk's queue. A
+//! throttled one sleeps after each step, for three times as long as the step took. Throttling stops
+//! when level-0 files accumulate, because RocksDB would eventually stall writes. The sleep is in a
+//! compaction filter, which RocksDB calls for each row that it keeps.
+
+use std::ffi::CStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rocksdb::CompactionDecision;
+use rocksdb::compaction_filter::CompactionFilter;
+use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
+use rocksdb::properties::num_files_at_level;
+
+use super::database::Database;
+
+/// The numbers of level-0 files at which RocksDB starts a compaction, slows writes down, and stops
+/// writes.
+pub(in crate::store) const L0_COMPACTION_TRIGGER: i32 = 12;
+pub(in crate::store) const L0_SLOWDOWN_TRIGGER: i32 = 24;
+pub(in crate::store) const L0_STOP_TRIGGER: i32 = 40;
+/// Throttling stops at this number of level-0 files. It is two more than `L0_COMPACTION_TRIGGER`,
+/// which means that the compaction is falling behind.
+const L0_UNTHROTTLE_TRIGGER: i32 = 14;
+
+/// The bytes of keys and values in one step, about half a millisecond of work.
+const STEP_BYTES: usize = 512 * 1024;
+/// The fixed cost of a row, expressed in bytes.
+const ROW_OVERHEAD_BYTES: usize = 256;
+/// The ratio of sleep time to work time.
+const SLEEP_FACTOR: u32 = 3;
+/// Bounds one sleep, because closing the store waits for it.
+const SLEEP_MAX: Duration = Duration::from_millis(10);
+
+/// A flag that lets compactions run at full speed. The store shares it with all running
+/// compactions.
+#[derive(Clone, Default)]
+pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
+
+impl CompactionUrgency {
+    /// Recomputes the flag from the number of level-0 files. Takes a few microseconds.
+    pub(in crate::store) fn update(&self, database: &Database) {
+        let files = database.db.property_value(num_files_at_level(0));
+        let files = files.ok().flatten().and_then(|text| text.parse().ok());
+        let is_urgent = files.is_none_or(|files: i32| files >= L0_UNTHROTTLE_TRIGGER);
+        self.0.store(is_urgent, Ordering::Relaxed);
+    }
+
+    pub(in crate::store) fn filter_factory(&self) -> ThrottleFilterFactory {
+        ThrottleFilterFactory(self.clone())
+    }
+}
+
+pub(in crate::store) struct ThrottleFilterFactory(CompactionUrgency);
+
+impl CompactionFilterFactory for ThrottleFilterFactory {
+    type Filter = ThrottleFilter;
+
+    fn create(&mut self, _context: CompactionFilterContext) -> ThrottleFilter {
+        ThrottleFilter {
+            urgency: self.0.clone(),
+            step_bytes: 0,
+            step_started: Instant::now(),
+        }
+    }
+
+    fn name(&self) -> &CStr {
+        c"eraft"
+    }
+}
+
+/// The filter of one compaction thread. It keeps every row, and sleeps between steps.
+pub(in crate::store) struct ThrottleFilter {
+    urgency: CompactionUrgency,
+    step_bytes: usize,
+    step_started: Instant,
+}
+
+impl CompactionFilter for ThrottleFilter {
+    fn filter(&mut self, _level: u32, key: &[u8], value: &[u8]) -> CompactionDecision {
+        self.step_bytes += ROW_OVERHEAD_BYTES + key.len() + value.len();
+        if self.step_bytes >= STEP_BYTES {
+            self.step_bytes = 0;
+            if !self.urgency.0.load(Ordering::Relaxed) {
+                thread::sleep((self.step_started.elapsed() * SLEEP_FACTOR).min(SLEEP_MAX));
+            }
+            self.step_started = Instant::now();
+        }
+        CompactionDecision::Keep
+    }
+
+    fn name(&self) -> &CStr {
+        c"eraft"
+    }
+}

@@ -1,0 +1,368 @@
+//! A wrapper around RocksDB. A *row* is one RocksDB key with its value; `keys.rs` describes their
+//! layout. The store uses one column family. RocksDB's own write-ahead log is disabled, because the
+//! Raft log restores unflushed writes after a crash.
+
+use std::path::Path;
+
+use rocksdb::{
+    ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind,
+    FlushOptions, PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
+    properties,
+};
+
+use super::compaction_throttle::CompactionUrgency;
+use super::keys::{
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, keyspace_begin, keyspace_end, session_prefix,
+    session_result_key, state_key,
+};
+use super::options::DELETIONS_WINDOW;
+use super::write_batch::WriteBatchBuilder;
+use crate::store::shard::group_state::GroupState;
+use crate::store::{MemoryDisk, StoreError, StoreOptions};
+use crate::sys::{self, FileSystem, RealFileSystem};
+
+/// The format version of keys and values. See docs/log-format.md.
+const FORMAT_VERSION: u32 = 4;
+/// An upper estimate of the bytes that a flush writes in addition to keys and values.
+const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
+/// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
+/// the next regular one.
+const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
+/// On a `MemoryDisk` (tests and the simulator), a flush runs a compaction when there are this many
+/// level-0 files.
+const MEMORY_L0_FILES_MAX: usize = 4;
+
+pub(in crate::store) struct Database {
+    pub(in crate::store) db: DB,
+    pub(in crate::store) compaction_urgency: CompactionUrgency,
+    write_options: WriteOptions,
+    write_no_slowdown: WriteOptions,
+    /// Options for reads that may access the disk.
+    pub(in crate::store) disk_options: ReadOptions,
+    /// Options for reads from the memtables and the block cache only.
+    pub(in crate::store) cache_only_options: ReadOptions,
+    /// Options for reads that skip the memtables, and so see what would survive a crash.
+    flushed_only_options: ReadOptions,
+    memory_disk: Option<MemoryDisk>,
+}
+
+impl Database {
+    pub(in crate::store) fn open(
+        path: &Path,
+        identity: &[u8],
+        options: &StoreOptions,
+    ) -> Result<Database, StoreError> {
+        let compaction_urgency = CompactionUrgency::default();
+        let database_options = options.rocksdb_options(&compaction_urgency)?;
+        // Opening the column family by name provides the handle that batched reads need.
+        let family =
+            ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
+        let memory_path = options
+            .memory_disk
+            .as_ref()
+            .map(|memory_disk| memory_disk.resolve_path(path));
+        let path = memory_path.as_deref().unwrap_or(path);
+        if memory_path.is_none() {
+            let _ = RealFileSystem.create_dir(path); // RocksDB reports any failure below
+        }
+        let database = Database {
+            db: DB::open_cf_descriptors(&database_options, path, [family])?,
+            compaction_urgency,
+            write_options: write_options(false),
+            write_no_slowdown: write_options(true),
+            disk_options: ReadOptions::default(),
+            cache_only_options: read_options_for_tier(ReadTier::BlockCache),
+            flushed_only_options: read_options_for_tier(ReadTier::Persisted),
+            memory_disk: options.memory_disk.clone(),
+        };
+        database.restrict_permissions();
+        database.check_or_write_identity(identity)?;
+        Ok(database)
+    }
+
+    /// Makes the files accessible only to their owner. Called on open and on drop; in between,
+    /// `engine/file_reclaim.rs` does this for each new file.
+    fn restrict_permissions(&self) {
+        if self.memory_disk.is_none() {
+            sys::make_private(self.db.path());
+        }
+    }
+
+    /// Writes `identity`, which names the cluster and the node, into a new store, or compares it
+    /// with that of an existing store.
+    ///
+    /// The write needs no flush: the first flush that persists any data also persists the identity.
+    fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
+        let key = [&METADATA_PREFIX[..], IDENTITY_KEY].concat();
+        match self.db.get_pinned_opt(&key, &self.disk_options)? {
+            None => {
+                let mut rows = self.db.raw_iterator();
+                rows.seek_to_first();
+                rows.status()?;
+                if rows.valid() {
+                    return Err(StoreError::corrupted(
+                        "the store contains data but no identity row",
+                    ));
+                }
+                let mut batch = WriteBatch::default();
+                batch.put(&key, [&FORMAT_VERSION.to_le_bytes(), identity].concat());
+                self.write(batch, false)
+            }
+            Some(stored) => match stored.split_first_chunk::<4>() {
+                Some((&format, _)) if u32::from_le_bytes(format) != FORMAT_VERSION => {
+                    Err(StoreError::UnsupportedFormat {
+                        found: u32::from_le_bytes(format),
+                        known: FORMAT_VERSION,
+                    })
+                }
+                Some((_, stored_identity)) if stored_identity == identity => Ok(()),
+                Some(_) => Err(StoreError::IdentityMismatch),
+                None => Err(StoreError::corrupted(
+                    "the identity row is too short to hold a format version",
+                )),
+            },
+        }
+    }
+
+    /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
+    /// stall.
+    pub(in crate::store) fn write(
+        &self,
+        batch: WriteBatch,
+        no_slowdown: bool,
+    ) -> Result<(), StoreError> {
+        if self
+            .memory_disk
+            .as_ref()
+            .is_some_and(MemoryDisk::should_fail_write)
+        {
+            return Err(injected_io_error());
+        }
+        if self.memory_disk.as_ref().is_some_and(MemoryDisk::is_full) {
+            return Err(memory_disk_full_error());
+        }
+        let options = if no_slowdown {
+            &self.write_no_slowdown
+        } else {
+            &self.write_options
+        };
+        match self.db.write_opt(batch, options) {
+            Err(error) if no_slowdown && error.kind() == ErrorKind::Incomplete => {
+                Err(StoreError::Busy)
+            }
+            written => Ok(written?),
+        }
+    }
+
+    /// Reads one value. Fails with `Busy` if `options` allow only cached reads and the value is not
+    /// cached.
+    pub(in crate::store) fn get(
+        &self,
+        key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        match self.db.get_pinned_opt(key, options) {
+            Err(error) if error.kind() == ErrorKind::Incomplete => Err(StoreError::Busy),
+            found => Ok(found?),
+        }
+    }
+
+    pub(in crate::store) fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(end);
+        let mut rows = self.db.raw_iterator_opt(options);
+        rows.seek_to_first();
+        rows.status()?;
+        Ok(rows.valid())
+    }
+
+    /// Reads the results of an applied client batch, as stored by `StagedSessions`.
+    pub(in crate::store) fn session_result(
+        &self,
+        keyspace: u32,
+        id: u64,
+        sequence: u64,
+        options: &ReadOptions,
+    ) -> Result<DBPinnableSlice<'_>, StoreError> {
+        let key = [
+            &session_prefix(keyspace)[..],
+            &session_result_key(id, sequence),
+        ]
+        .concat();
+        self.get(&key, options)?.ok_or_else(|| {
+            StoreError::corrupted("the stored results of a session's batch are missing")
+        })
+    }
+
+    /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
+    /// since the last flush.
+    pub(in crate::store) fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
+        if let Some(memory_disk) = &self.memory_disk {
+            if memory_disk.should_fail_flush() {
+                return Err(injected_io_error());
+            }
+            if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
+                return Err(memory_disk_full_error());
+            }
+        }
+        if self.memory_disk.is_none() && !self.has_disk_space_for(written_bytes) {
+            let reason = "not enough free space to flush the memtables".to_owned();
+            return Err(StoreError::DiskFull { reason });
+        }
+        let mut options = FlushOptions::default();
+        options.set_wait(true);
+        self.db.flush_opt(&options)?;
+        if self.memory_disk.is_some() && self.level0_file_count() >= MEMORY_L0_FILES_MAX {
+            self.db.compact_range::<&[u8], &[u8]>(None, None);
+        }
+        Ok(())
+    }
+
+    fn level0_file_count(&self) -> usize {
+        let files = self.db.property_value(properties::num_files_at_level(0));
+        files
+            .ok()
+            .flatten()
+            .and_then(|n| n.parse().ok())
+            .unwrap_or(0)
+    }
+
+    /// Returns true if the disk has enough free space for a flush. After a flush fails for lack of
+    /// space, RocksDB rejects all writes until a whole memtable fits on the disk. Skipping such a
+    /// flush lets the node continue to apply entries in memory and to serve reads.
+    fn has_disk_space_for(&self, written_bytes: u64) -> bool {
+        let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
+        sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+    }
+
+    fn estimated_bytes_after_flush(&self) -> u64 {
+        self.int_property(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
+    }
+
+    pub(in crate::store) fn unflushed_bytes(&self) -> u64 {
+        match self.int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
+            0 => 0,
+            _ => self.int_property(properties::CUR_SIZE_ALL_MEM_TABLES),
+        }
+    }
+
+    /// Returns RocksDB's super version number, which changes with each flush. The call is cheap.
+    pub(in crate::store) fn super_version(&self) -> u64 {
+        self.int_property(properties::CURRENT_SUPER_VERSION_NUMBER)
+    }
+
+    fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
+        self.db.property_int_value(name).ok().flatten().unwrap_or(0)
+    }
+
+    /// Returns the applied index that the group would have after a crash.
+    pub(in crate::store) fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
+        let key = [&METADATA_PREFIX[..], &state_key(group)].concat();
+        match self.db.get_pinned_opt(key, &self.flushed_only_options)? {
+            None => Ok(0),
+            Some(value) => Ok(GroupState::decode(&value)?.applied.index),
+        }
+    }
+
+    /// Deletes all rows of a keyspace (a numeric key prefix), and removes its table files
+    /// immediately. The keyspace must have no readers. Returns the same flag as `delete_rows`.
+    pub(in crate::store) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
+        let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
+        self.db.delete_file_in_range(&begin[..], &end[..])?;
+        self.delete_rows(&begin, &end)
+    }
+
+    /// Deletes the rows in `[begin, end)`. Existing read snapshots still see them. Returns true if
+    /// the range was large, in which case the caller should flush to reclaim its disk space.
+    ///
+    /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one.
+    /// Many adjacent point deletions do (`DELETIONS_WINDOW`), so for a large range this also
+    /// deletes dummy keys.
+    pub(in crate::store) fn delete_rows(
+        &self,
+        begin: &[u8],
+        end: &[u8],
+    ) -> Result<bool, StoreError> {
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        batch.delete_range(begin, end);
+        let prefix = begin.first_chunk().expect("every row key has a prefix");
+        let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
+        let dummy_keys_fit = dummy_keys
+            .clone()
+            .next_back()
+            .is_some_and(|last| &last[..] < end);
+        let is_large = dummy_keys_fit && self.table_bytes(begin, end) >= RECLAIM_BYTES_MIN;
+        if is_large {
+            dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
+        }
+        self.write(batch.finish(), false)?;
+        Ok(is_large)
+    }
+
+    /// Returns the approximate size on disk of the rows in `[begin, end)`.
+    pub(in crate::store) fn table_bytes(&self, begin: &[u8], end: &[u8]) -> u64 {
+        let sizes = self.db.get_approximate_sizes(&[Range::new(begin, end)]);
+        sizes.first().copied().unwrap_or(0)
+    }
+}
+
+/// A raw RocksDB key and value.
+type StoredRow = (Vec<u8>, Vec<u8>);
+
+/// Returns all metadata rows of the store and its groups. The keys include their prefix.
+pub(in crate::store) fn read_metadata_rows(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
+    let mut options = ReadOptions::default();
+    options.set_iterate_range(PrefixRange(&METADATA_PREFIX[..]));
+    let mut found = Vec::new();
+    let mut rows = db.raw_iterator_opt(options);
+    rows.seek_to_first();
+    while let Some((key, value)) = rows.item() {
+        found.push((key.to_vec(), value.to_vec()));
+        rows.next();
+    }
+    rows.status()?;
+    Ok(found)
+}
+
+impl Drop for Database {
+    /// Closes without flushing. The Raft log can restore the contents of the memtables.
+    fn drop(&mut self) {
+        self.db.cancel_all_background_work(true);
+        self.restrict_permissions();
+    }
+}
+
+fn injected_io_error() -> StoreError {
+    let reason = "injected I/O error".to_owned();
+    StoreError::Io { reason }
+}
+
+fn memory_disk_full_error() -> StoreError {
+    let reason = "the in-memory disk has no space left".to_owned();
+    StoreError::DiskFull { reason }
+}
+
+fn write_options(no_slowdown: bool) -> WriteOptions {
+    let mut options = WriteOptions::default();
+    options.disable_wal(true);
+    options.set_no_slowdown(no_slowdown);
+    options
+}
+
+fn read_options_for_tier(tier: ReadTier) -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(tier);
+    options
+}
+
+/// Returns two sets of read options for `snapshot`: one that reads only from memory, and one that
+/// may read from disk.
+pub(in crate::store) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOptions, ReadOptions) {
+    let mut cache_only = read_options_for_tier(ReadTier::BlockCache);
+    cache_only.set_snapshot(snapshot);
+    let mut with_disk = ReadOptions::default();
+    with_disk.set_snapshot(snapshot);
+    (cache_only, with_disk)
+}

@@ -1,0 +1,74 @@
+//! Memtable flushes. RocksDB's own WAL is disabled, so applied entries survive a crash only once
+//! they are flushed. A group's *flushed index* is the highest such log index, and its Raft log must
+//! not be compacted past it. RocksDB flushes when a memtable is full, and the storage engine
+//! (`crate::engine`) flushes before it compacts the log.
+
+use std::sync::atomic::Ordering;
+
+use crate::store::{Store, StoreError};
+
+/// The number of tombstones in the memtables that justifies a flush. A scan takes about 5 ms to
+/// skip this many.
+const DELETIONS_MAX: u32 = 32 * 1024;
+
+impl Store {
+    /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
+    /// so do not call it on the JavaScript thread.
+    pub fn refresh_flushed(&self) -> Result<(), StoreError> {
+        let version = self.database.super_version();
+        if version == self.checked_super_version.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.reload_flushed_indexes()?;
+        self.checked_super_version.store(version, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
+        let groups: Vec<u32> = self.published.lock().unflushed.iter().copied().collect();
+        for group in groups {
+            let flushed = self.database.flushed_index(group)?;
+            let mut published = self.published.lock();
+            let Some(progress) = published.groups.get_mut(&group) else {
+                continue; // removed concurrently
+            };
+            progress.flushed_index = progress.flushed_index.max(flushed);
+            if progress.flushed_index >= progress.applied.index {
+                published.unflushed.remove(&group);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
+    /// memtables, and compactions drop tombstones only from table files.
+    pub fn has_many_deletions(&self) -> bool {
+        self.deletions_since_flush.load(Ordering::Relaxed) >= DELETIONS_MAX
+    }
+
+    /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
+    /// its applied index before the call.
+    pub fn flush(&self) -> Result<(), StoreError> {
+        *self.cached_digest.lock() = None;
+        self.deletions_since_flush.store(0, Ordering::Relaxed);
+        self.flush_memtables()?;
+        self.reload_flushed_indexes()
+    }
+
+    /// Returns the bytes written since the last flush. The call is cheap.
+    pub fn written_bytes(&self) -> u64 {
+        self.bytes_since_flush.load(Ordering::Relaxed)
+    }
+
+    /// Returns an upper bound on the bytes that are written but not flushed.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.written_bytes().min(self.database.unflushed_bytes())
+    }
+
+    pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
+        let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
+        self.database.flush(written).inspect_err(|_| {
+            self.bytes_since_flush.fetch_add(written, Ordering::Relaxed);
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Read-only inspection of a store that is not running.
+
+use std::path::Path;
+
+use rocksdb::{DB, InfoLogger, LogLevel, ReadOptions};
+
+use super::compaction_throttle::CompactionUrgency;
+use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_rows, session_rows};
+use super::options::StoreOptions;
+use crate::store::shard::group_state::{GroupState, read_group_states};
+use crate::store::{AppliedPosition, KeyRange, StoreError};
+
+/// A summary of one group's flushed state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredGroup {
+    pub group: u32,
+    pub key_range: KeyRange,
+    pub applied: AppliedPosition,
+    pub keys: u64,
+    pub sessions: u64,
+    /// The uncompressed size of keys and values.
+    pub bytes: u64,
+}
+
+/// Opens the store read-only and scans every group. Writes no file, not even RocksDB's info log.
+pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
+    let mut options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
+    options.create_if_missing(false);
+    options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| ()));
+    let db = DB::open_for_read_only(&options, path, false)?;
+    read_group_states(&db)?
+        .into_iter()
+        .map(|(group, state)| count_rows(&db, group, state))
+        .collect()
+}
+
+fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, StoreError> {
+    let mut summary = StoredGroup {
+        group,
+        applied: state.applied,
+        ..StoredGroup::default()
+    };
+    let sessions = session_rows(state.session_keyspace);
+    let data = data_rows(state.data_keyspace, &state.key_range);
+    for (is_data, (from, end)) in [(false, sessions), (true, data)] {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(end);
+        let mut rows = db.raw_iterator_opt(options);
+        rows.seek_to_first();
+        while let Some((key, value)) = rows.item() {
+            summary.bytes += (key.len() + value.len()) as u64;
+            let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
+            summary.keys += u64::from(is_data);
+            summary.sessions += u64::from(is_session);
+            rows.next();
+        }
+        rows.status()?;
+    }
+    summary.key_range = state.key_range;
+    Ok(summary)
+}

@@ -1,0 +1,308 @@
+//! The layout of RocksDB keys and values. The format is frozen: see docs/log-format.md, "State
+//! machine".
+//!
+//! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id, which separates
+//! the states of different groups, and an old state from the snapshot that replaces it. *Log time*
+//! is the replicated clock that each Raft entry carries. A *timer* schedules the expiry of a key,
+//! and the *change log* serves watches.
+//!
+//! ```text
+//! key    | keyspace id u32 BE | kind u8 | suffix …
+//! value  | version u8 = 1 | revision u64 LE | bytes …
+//!        | version u8 = 2 | revision u64 LE | expiry log time u64 LE | bytes …
+//!
+//! kind         suffix (numbers are big-endian)   contents
+//! 1 metadata   "identity"                        format version, cluster and node
+//! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
+//!              "installed" group u32             pending `LogBase`
+//!              "removed" group u32               tombstone
+//! 2 session    "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
+//!              "h" session u64                   session
+//!              "r" session u64, sequence u64     stored results of one batch
+//!              "users"                           the cluster's users, as a value
+//!              "w"                               head of the change log
+//!              "x" page u64                      page of the change log
+//! 3 data       the client's key                  a value
+//! 4 timer      the client's key                  a version 1 value; its revision is the due time
+//! ```
+
+use crate::command::limits;
+use crate::store::apply::sessions::is_valid_session;
+use crate::store::txn::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
+use crate::store::{KeyRange, StoreError};
+
+pub(in crate::store) const KEYSPACE_ID_BYTES: usize = 4;
+pub(in crate::store) const PREFIX_BYTES: usize = 5;
+const VALUE_WITHOUT_TTL: u8 = 1;
+const VALUE_WITH_TTL: u8 = 2;
+/// The expiry time of a key without a TTL.
+pub(in crate::store) const NEVER: u64 = u64::MAX;
+
+const KIND_METADATA: u8 = 1;
+const KIND_SESSION: u8 = 2;
+const KIND_DATA: u8 = 3;
+const KIND_TIMER: u8 = 4;
+
+pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
+pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
+pub(in crate::store) const USERS_KEY: &[u8] = b"users";
+pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
+const CHANGE_LOG_PAGE_TAG: u8 = b'x';
+pub(in crate::store) const CHANGE_LOG_HEAD_BYTES: usize = 40;
+/// Pages are small because every write of new changes rewrites the last page.
+pub(in crate::store) const CHANGE_LOG_PAGE_BYTES: usize = 4 * 1024;
+
+pub(in crate::store) type Prefix = [u8; PREFIX_BYTES];
+
+const fn prefix(keyspace: u32, kind: u8) -> Prefix {
+    let [a, b, c, d] = keyspace.to_be_bytes();
+    [a, b, c, d, kind]
+}
+
+/// Returns the prefix of all client keys in a keyspace.
+pub(in crate::store) const fn data_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_DATA)
+}
+
+pub(in crate::store) const fn timer_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_TIMER)
+}
+
+/// Maps the key of a row from a Raft snapshot, which has no keyspace id, to its prefix on this node
+/// and its suffix.
+pub(in crate::store) fn locate_exported_row(
+    exported_key: &[u8],
+    data_keyspace: u32,
+    session_keyspace: u32,
+) -> (Prefix, &[u8]) {
+    let (kind, rest) = exported_key.split_at(PREFIX_BYTES - KEYSPACE_ID_BYTES);
+    let keyspace = match kind {
+        [KIND_SESSION] => session_keyspace,
+        _ => data_keyspace,
+    };
+    (prefix(keyspace, kind[0]), rest)
+}
+
+pub(in crate::store) const fn session_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_SESSION)
+}
+
+/// The prefix of the metadata rows of the store and its groups.
+pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
+
+/// A range of RocksDB keys: the inclusive start and the exclusive end.
+pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
+
+/// Returns the range of a group's sessions, change log, transaction locks and users row.
+pub(in crate::store) fn session_rows(session_keyspace: u32) -> RowRange {
+    (
+        session_prefix(session_keyspace).to_vec(),
+        data_prefix(session_keyspace).to_vec(),
+    )
+}
+
+pub(in crate::store) fn data_rows(data_keyspace: u32, key_range: &KeyRange) -> RowRange {
+    range_rows(data_keyspace, &key_range.start, &key_range.end)
+}
+
+/// Returns the data rows for the client keys in `[first, end)`. An empty `end` is unbounded.
+pub(in crate::store) fn range_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+    row_range(data_keyspace, KIND_DATA, first, end)
+}
+
+/// Returns the timer rows for the client keys in `[first, end)`.
+pub(in crate::store) fn timer_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+    row_range(data_keyspace, KIND_TIMER, first, end)
+}
+
+pub(in crate::store) fn data_and_timer_rows(
+    data_keyspace: u32,
+    key_range: &KeyRange,
+) -> [RowRange; 2] {
+    [
+        data_rows(data_keyspace, key_range),
+        timer_rows(data_keyspace, &key_range.start, &key_range.end),
+    ]
+}
+
+fn row_range(keyspace: u32, kind: u8, first: &[u8], end: &[u8]) -> RowRange {
+    let kind_prefix = prefix(keyspace, kind);
+    let end = match end {
+        [] => prefix(keyspace, kind + 1).to_vec(),
+        end => [&kind_prefix[..], end].concat(),
+    };
+    ([&kind_prefix[..], first].concat(), end)
+}
+
+/// Returns a key that sorts before every row of the keyspace.
+pub(in crate::store) const fn keyspace_begin(keyspace: u32) -> Prefix {
+    prefix(keyspace, 0)
+}
+
+/// Returns a key that sorts after every row of the keyspace.
+pub(in crate::store) const fn keyspace_end(keyspace: u32) -> Prefix {
+    prefix(keyspace, u8::MAX)
+}
+
+pub(in crate::store) const IDENTITY_KEY: &[u8] = b"identity";
+const STATE_TAG: [u8; 5] = *b"group";
+const LOG_BASE_TAG: [u8; 9] = *b"installed";
+const TOMBSTONE_TAG: [u8; 7] = *b"removed";
+
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `GroupState`.
+pub(in crate::store) fn state_key(group: u32) -> [u8; 9] {
+    let mut key = [0; 9];
+    key[..5].copy_from_slice(&STATE_TAG);
+    key[5..].copy_from_slice(&group.to_be_bytes());
+    key
+}
+
+/// Returns the group id if `key` is the full key of a `GroupState`.
+pub(in crate::store) fn parse_state_key(key: &[u8]) -> Option<u32> {
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&STATE_TAG)?;
+    Some(u32::from_be_bytes(group.try_into().ok()?))
+}
+
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's pending `LogBase`.
+pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
+    let mut key = [0; 13];
+    key[..9].copy_from_slice(&LOG_BASE_TAG);
+    key[9..].copy_from_slice(&group.to_be_bytes());
+    key
+}
+
+/// Returns the group id if `key` is the full key of a pending `LogBase`.
+pub(in crate::store) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&LOG_BASE_TAG)?;
+    Some(u32::from_be_bytes(group.try_into().ok()?))
+}
+
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `Tombstone`.
+pub(in crate::store) fn tombstone_key(group: u32) -> [u8; 11] {
+    let mut key = [0; 11];
+    key[..7].copy_from_slice(&TOMBSTONE_TAG);
+    key[7..].copy_from_slice(&group.to_be_bytes());
+    key
+}
+
+/// Returns the group id if `key` is the full key of a `Tombstone`.
+pub(in crate::store) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
+    let group = key
+        .strip_prefix(&METADATA_PREFIX)?
+        .strip_prefix(&TOMBSTONE_TAG)?;
+    Some(u32::from_be_bytes(group.try_into().ok()?))
+}
+
+/// Returns the key suffix, after `session_prefix`, of a session.
+pub(in crate::store) fn session_row_key(id: u64) -> [u8; 9] {
+    let mut key = [SESSION_ROW_TAG; 9];
+    key[1..].copy_from_slice(&id.to_be_bytes());
+    key
+}
+
+/// Returns the key suffix, after `session_prefix`, of a batch's stored results.
+pub(in crate::store) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
+    let mut key = [SESSION_RESULT_TAG; 17];
+    key[1..9].copy_from_slice(&id.to_be_bytes());
+    key[9..].copy_from_slice(&sequence.to_be_bytes());
+    key
+}
+
+/// Returns the key suffix, after `session_prefix`, of a change log page.
+pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
+    let mut key = [CHANGE_LOG_PAGE_TAG; 9];
+    key[1..].copy_from_slice(&number.to_be_bytes());
+    key
+}
+
+/// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
+pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    match key {
+        [KIND_SESSION, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
+        [KIND_SESSION, SESSION_RESULT_TAG, id @ ..] => id.len() == 16,
+        [
+            KIND_SESSION,
+            IMPORTED_LOCK_TAG | PREPARED_LOCK_TAG,
+            suffix @ ..,
+        ] => is_valid_txn_lock_row(suffix, value),
+        [KIND_SESSION, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
+        [KIND_SESSION, CHANGE_LOG_PAGE_TAG, number @ ..] => {
+            number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
+        }
+        [KIND_SESSION, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
+        [KIND_DATA | KIND_TIMER, suffix @ ..] => {
+            (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
+        }
+        _ => false,
+    }
+}
+
+fn is_valid_value(row: &[u8]) -> bool {
+    StoredValue::parse(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
+}
+
+/// A client's value, with the fields of its header.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct StoredValue<'v> {
+    pub(in crate::store) revision: u64,
+    /// The log time at which the key expires, or `NEVER`.
+    pub(in crate::store) expires_at: u64,
+    pub(in crate::store) bytes: &'v [u8],
+}
+
+impl<'v> StoredValue<'v> {
+    #[inline]
+    pub(in crate::store) fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
+        StoredValue::decode(row)
+            .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
+    }
+
+    /// Parses a row. Returns `None` if it has expired by the log time `time`.
+    #[inline]
+    pub(in crate::store) fn parse_if_live(
+        row: &'v [u8],
+        time: u64,
+    ) -> Result<Option<StoredValue<'v>>, StoreError> {
+        Ok(Some(StoredValue::parse(row)?).filter(|stored| stored.expires_at > time))
+    }
+
+    #[inline]
+    fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
+        let (&version, rest) = row.split_first()?;
+        let (revision, rest) = split_u64(rest)?;
+        let (expires_at, bytes) = match version {
+            VALUE_WITHOUT_TTL => (NEVER, rest),
+            VALUE_WITH_TTL => split_u64(rest)?,
+            _ => return None,
+        };
+        Some(StoredValue {
+            revision,
+            expires_at,
+            bytes,
+        })
+    }
+
+    /// Returns a buffer with the encoded header, and the header's length.
+    #[inline]
+    pub(in crate::store) fn header(&self) -> ([u8; 17], usize) {
+        let (version, length) = match self.expires_at {
+            NEVER => (VALUE_WITHOUT_TTL, 9),
+            _ => (VALUE_WITH_TTL, 17),
+        };
+        let mut header = [version; 17];
+        header[1..9].copy_from_slice(&self.revision.to_le_bytes());
+        header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
+        (header, length)
+    }
+}
+
+/// Splits a little-endian u64 off the front of `bytes`.
+#[inline]
+pub(in crate::store) fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*number), rest))
+}

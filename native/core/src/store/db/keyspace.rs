@@ -1,0 +1,70 @@
+//! Keyspaces: the numeric prefixes of RocksDB keys. When a Raft snapshot replaces the state of a
+//! group, it is written into a new keyspace, next to the old one. Rows (RocksDB entries) that no
+//! group owns any more are deleted in the background.
+
+use std::sync::Arc;
+
+use super::keys::RowRange;
+
+/// A reference-counted keyspace id. Every group and reader that uses the keyspace holds a clone.
+/// Keyspace 0 holds only metadata.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(in crate::store) struct Keyspace(Arc<u32>);
+
+impl Keyspace {
+    pub(in crate::store) fn id(&self) -> u32 {
+        *self.0
+    }
+}
+
+/// Rows that no group owns any more.
+pub(in crate::store) struct Garbage {
+    pub(in crate::store) keyspace: Keyspace,
+    /// The range to delete, or `None` for the whole keyspace.
+    pub(in crate::store) rows: Option<RowRange>,
+    /// True if the write that made these rows garbage is flushed. Until then, a crash may undo that
+    /// write, and the group would need the rows again.
+    pub(in crate::store) is_durable: bool,
+}
+
+/// Allocates keyspace ids, and queues garbage for deletion.
+#[derive(Default)]
+pub(in crate::store) struct Keyspaces {
+    /// The highest id in use so far.
+    last_id: u32,
+    garbage: Vec<Garbage>,
+}
+
+impl Keyspaces {
+    /// Registers a keyspace that was found when the store was opened.
+    pub(in crate::store) fn register_existing(&mut self, id: u32) -> Keyspace {
+        self.last_id = self.last_id.max(id);
+        Keyspace(Arc::new(id))
+    }
+
+    /// Returns a new, empty keyspace.
+    pub(in crate::store) fn allocate(&mut self) -> Keyspace {
+        let next = self.last_id.checked_add(1);
+        self.register_existing(next.expect("keyspace ids are exhausted"))
+    }
+
+    /// Queues rows for deletion. A whole keyspace supersedes its ranges that are already queued.
+    pub(in crate::store) fn add_garbage(&mut self, garbage: Garbage) {
+        if garbage.rows.is_none() {
+            self.garbage
+                .retain(|queued| queued.keyspace != garbage.keyspace);
+        }
+        self.garbage.push(garbage);
+    }
+
+    /// Removes and returns garbage that can be deleted now. A whole keyspace must have no readers,
+    /// because its files are deleted. A range of rows can be deleted at any time, because it stays
+    /// visible to existing snapshots.
+    pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
+        let is_deletable = |garbage: &Garbage| {
+            garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1
+        };
+        let index = self.garbage.iter().position(is_deletable)?;
+        Some(self.garbage.swap_remove(index))
+    }
+}

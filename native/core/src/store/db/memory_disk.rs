@@ -1,0 +1,135 @@
+//! An in-memory file system with fault injection, for the stores of tests and the simulator.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::{DB, Env, Options};
+
+use crate::command::limits;
+use crate::store::StoreError;
+
+/// In-memory files that outlive the store. A reopened store finds only flushed data, as after a
+/// crash.
+#[derive(Clone)]
+pub struct MemoryDisk {
+    pub(in crate::store) env: Env,
+    /// The directory of this disk's files in `env`, which is shared with its copies.
+    root: PathBuf,
+    copy_count: Arc<AtomicU32>,
+    failing_writes: Arc<AtomicU32>,
+    failing_flushes: Arc<AtomicU32>,
+    quota: Arc<DiskQuota>,
+    /// Overrides the limit on client sessions per group, so that tests can reach it.
+    sessions_max: Arc<AtomicUsize>,
+}
+
+/// The capacity for table files in bytes, and whether the last flush exceeded it.
+struct DiskQuota {
+    capacity: AtomicU64,
+    full: AtomicBool,
+}
+
+impl MemoryDisk {
+    /// Creates an empty disk. Clones refer to the same disk.
+    pub fn new() -> Result<MemoryDisk, StoreError> {
+        Ok(MemoryDisk::with_root(
+            Env::mem_env()?,
+            PathBuf::from("/"),
+            Arc::default(),
+        ))
+    }
+
+    fn with_root(env: Env, root: PathBuf, copy_count: Arc<AtomicU32>) -> MemoryDisk {
+        MemoryDisk {
+            env,
+            root,
+            copy_count,
+            failing_writes: Arc::default(),
+            failing_flushes: Arc::default(),
+            quota: Arc::new(DiskQuota {
+                capacity: AtomicU64::new(u64::MAX),
+                full: AtomicBool::new(false),
+            }),
+            sessions_max: Arc::new(AtomicUsize::new(limits::SESSIONS_MAX)),
+        }
+    }
+
+    /// Returns a new disk with a copy of the flushed data of the store at `path`. That store must
+    /// be closed.
+    pub(crate) fn copy(&self, path: &Path) -> Result<MemoryDisk, StoreError> {
+        let copy = self.copy_count.fetch_add(1, Ordering::Relaxed);
+        let root = PathBuf::from(format!("/copy-{copy}"));
+        let copied = MemoryDisk::with_root(self.env.clone(), root, self.copy_count.clone());
+        let mut options = Options::default();
+        options.set_env(&self.env);
+        let db = DB::open_for_read_only(&options, self.resolve_path(path), false)?;
+        Checkpoint::new(&db)?
+            .create_checkpoint_with_log_size(copied.resolve_path(path), u64::MAX)?;
+        Ok(copied)
+    }
+
+    /// Maps a store's path to its location in `env`.
+    pub(in crate::store) fn resolve_path(&self, path: &Path) -> PathBuf {
+        self.root.join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    /// Sets the session limit per group for stores opened later. All nodes of a cluster must use
+    /// the same limit.
+    pub fn set_sessions_max(&self, sessions: usize) {
+        self.sessions_max.store(sessions, Ordering::Relaxed);
+    }
+
+    pub(crate) fn sessions_max(&self) -> usize {
+        self.sessions_max.load(Ordering::Relaxed)
+    }
+
+    /// Limits the total size of table files. A flush that would exceed the limit fails, and then
+    /// all writes fail until the limit is set again, like RocksDB on a full disk. Flushes that
+    /// RocksDB starts itself are not limited.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        let bytes = bytes.unwrap_or(u64::MAX);
+        self.quota.capacity.store(bytes, Ordering::Relaxed);
+        self.quota.full.store(false, Ordering::Relaxed);
+    }
+
+    /// Records and returns whether table files of `bytes` would exceed the capacity.
+    pub(in crate::store) fn update_is_full(&self, bytes: u64) -> bool {
+        let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
+        self.quota.full.store(full, Ordering::Relaxed);
+        full
+    }
+
+    /// Returns true if the last flush ran out of space.
+    pub(in crate::store) fn is_full(&self) -> bool {
+        self.quota.full.load(Ordering::Relaxed)
+    }
+
+    /// Makes the next `count` writes to the store fail.
+    pub fn fail_next_writes(&self, count: u32) {
+        self.failing_writes.store(count, Ordering::Relaxed);
+    }
+
+    /// Makes the next `count` flushes fail. Flushes that RocksDB starts itself are not affected.
+    pub fn fail_next_flushes(&self, count: u32) {
+        self.failing_flushes.store(count, Ordering::Relaxed);
+    }
+
+    /// Consumes one injected write failure, if any remains.
+    pub(in crate::store) fn should_fail_write(&self) -> bool {
+        try_decrement(&self.failing_writes)
+    }
+
+    /// Consumes one injected flush failure, if any remains.
+    pub(in crate::store) fn should_fail_flush(&self) -> bool {
+        try_decrement(&self.failing_flushes)
+    }
+}
+
+/// Decrements `count`. Returns false if it was already zero.
+fn try_decrement(count: &AtomicU32) -> bool {
+    let decrement = |count: u32| count.checked_sub(1);
+    let relaxed = Ordering::Relaxed;
+    count.fetch_update(relaxed, relaxed, decrement).is_ok()
+}

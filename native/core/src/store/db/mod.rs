@@ -1,0 +1,14 @@
+//! RocksDB itself: its configuration, the layout of keys and values, write batches, flushes and
+//! compactions. Start reading at `keys.rs`.
+
+pub(super) mod compaction_throttle;
+pub(super) mod database;
+pub(super) mod flush;
+pub(super) mod inspect;
+pub(super) mod keys;
+pub(super) mod keyspace;
+pub(super) mod memory_disk;
+pub(super) mod options;
+pub(super) mod orphans;
+pub(super) mod status;
+pub(super) mod write_batch;

@@ -1,0 +1,203 @@
+//! The options of a store, and the RocksDB configuration derived from them.
+
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, LogLevel,
+    Options,
+};
+
+use super::compaction_throttle::{
+    CompactionUrgency, L0_COMPACTION_TRIGGER, L0_SLOWDOWN_TRIGGER, L0_STOP_TRIGGER,
+};
+use crate::command::limits;
+use crate::store::{MemoryDisk, StoreError};
+
+const MIB: u64 = 1024 * 1024;
+
+/// RocksDB compacts a file early if any `DELETIONS_WINDOW` consecutive entries contain
+/// `DELETIONS_IN_WINDOW` tombstones. A scan has to skip each tombstone, which is slow for a queue
+/// that is consumed from its head.
+pub(in crate::store) const DELETIONS_WINDOW: usize = 8 * 1024;
+const DELETIONS_IN_WINDOW: usize = 6 * 1024;
+
+/// The partition size of a table file's index and filter.
+const METADATA_BLOCK_BYTES: usize = 16 * 1024;
+
+/// The compression of table blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    None,
+    Lz4,
+    Zstd,
+}
+
+/// Limits for executing commands and for the snapshots of paged scans. `sessions_max` and
+/// `delete_range_keys_max` affect replicated results, so only tests may change them.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreLimits {
+    pub sessions_max: usize,
+    pub delete_range_keys_max: usize,
+    pub read_snapshots_max: usize,
+    /// A snapshot that a scan has pinned is released after this long without use.
+    pub read_snapshot_idle_ms: u64,
+}
+
+impl Default for StoreLimits {
+    fn default() -> StoreLimits {
+        StoreLimits {
+            sessions_max: limits::SESSIONS_MAX,
+            delete_range_keys_max: limits::DELETE_RANGE_KEYS_MAX,
+            read_snapshots_max: 64,
+            read_snapshot_idle_ms: 30_000,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct StoreOptions {
+    /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
+    /// eraft's own `RowCache`.
+    pub cache_bytes: usize,
+    /// The memtable size at which a flush starts. During the flush, writes may fill another
+    /// memtable of twice this size.
+    pub memtable_bytes: usize,
+    pub compression: Compression,
+    pub max_open_files: i32,
+    /// The number of RocksDB threads for flushes and compactions. All stores of the process share
+    /// them.
+    pub background_jobs: i32,
+    /// The in-memory disk to use, or `None` for real files.
+    pub memory_disk: Option<MemoryDisk>,
+    /// The seed for the ids of pinned read snapshots. It must be random for each start, so that an
+    /// id from another node or an earlier start does not match a snapshot here.
+    pub snapshot_id_seed: u64,
+    pub limits: StoreLimits,
+}
+
+impl Default for StoreOptions {
+    fn default() -> StoreOptions {
+        StoreOptions {
+            cache_bytes: 256 * MIB as usize,
+            memtable_bytes: 64 * MIB as usize,
+            compression: Compression::Lz4,
+            max_open_files: 1024,
+            background_jobs: 2,
+            memory_disk: None,
+            snapshot_id_seed: 0,
+            limits: StoreLimits::default(),
+        }
+    }
+}
+
+impl StoreOptions {
+    /// Builds the RocksDB options. The level-0 triggers are high because compaction is the main
+    /// cost of sustained writes.
+    pub(in crate::store) fn rocksdb_options(
+        &self,
+        urgency: &CompactionUrgency,
+    ) -> Result<Options, StoreError> {
+        // The `rocksdb` crate has no setters for these two options. A flush at shutdown is
+        // unnecessary because the Raft log has the data. `uncache_aggressiveness` evicts the blocks
+        // of deleted files at once; they would otherwise fill the cache of a node that serves no
+        // reads.
+        let mut options = Options::default().get_options_from_string(
+            "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
+        )?;
+        options.create_if_missing(true);
+        options.set_paranoid_checks(true);
+        if let Some(memory_disk) = &self.memory_disk {
+            options.set_env(&memory_disk.env);
+            // The timing of background compactions is nondeterministic, and affects which reads hit
+            // the cache. The simulator must be deterministic, so `Database::flush` compacts
+            // synchronously instead.
+            options.set_disable_auto_compactions(true);
+        } else {
+            options.set_compaction_filter_factory(urgency.filter_factory());
+            options.add_compact_on_deletion_collector_factory(
+                DELETIONS_WINDOW,
+                DELETIONS_IN_WINDOW,
+                0.0,
+            );
+        }
+        options.set_max_open_files(self.max_open_files);
+        // A store has few table files to load when it opens, so starting RocksDB's default of 16
+        // threads would take longer than the loading itself.
+        options.set_max_file_opening_threads(2);
+        options.set_max_background_jobs(self.background_jobs);
+        options.set_bytes_per_sync(MIB);
+        options.set_avoid_unnecessary_blocking_io(true);
+        // There is only one writer, so concurrent memtable inserts would only add overhead.
+        options.set_allow_concurrent_memtable_write(false);
+        self.configure_memtables_and_levels(&mut options);
+        options.set_block_based_table_factory(&self.table_options());
+        // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic statistics.
+        options.set_log_level(LogLevel::Warn);
+        options.set_keep_log_file_num(2);
+        options.set_max_log_file_size(4 * MIB as usize);
+        options.set_stats_dump_period_sec(0);
+        options.set_stats_persist_period_sec(0);
+        Ok(options)
+    }
+
+    fn configure_memtables_and_levels(&self, options: &mut Options) {
+        // The storage engine (`crate::engine`) flushes at `memtable_bytes`, after checking the free
+        // disk space. RocksDB's own limit is twice that, and is only a fallback: RocksDB does not
+        // check the space, and rejects writes for seconds after a flush finds the disk full.
+        let (write_buffer_bytes, write_buffer_count) = match self.memory_disk {
+            None => (2 * self.memtable_bytes, 2),
+            Some(_) => (self.memtable_bytes, 3),
+        };
+        options.set_write_buffer_size(write_buffer_bytes);
+        options.set_max_write_buffer_number(write_buffer_count);
+        // With a Bloom filter of 2% of the memtable size, most lookups of absent keys avoid
+        // searching the memtable.
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(
+            0.02 * self.memtable_bytes as f64 / write_buffer_bytes as f64,
+        );
+        options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
+        options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
+        options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
+        options.set_max_bytes_for_level_base(512 * MIB);
+        options.set_target_file_size_base(64 * MIB);
+        options.set_compression_type(match self.compression {
+            Compression::None => DBCompressionType::None,
+            Compression::Lz4 => DBCompressionType::Lz4,
+            Compression::Zstd => DBCompressionType::Zstd,
+        });
+    }
+
+    pub(in crate::store) fn row_cache_bytes(&self) -> usize {
+        self.cache_bytes / 4
+    }
+
+    fn block_cache(&self) -> Cache {
+        let bytes = self.cache_bytes - self.row_cache_bytes();
+        match self.memory_disk {
+            // Lookups in this cache are lock-free and update no LRU list. An entry size of 0 lets
+            // its table grow automatically.
+            None => Cache::new_hyper_clock_cache(bytes, 0),
+            // The clock cache evicts nondeterministically, and the simulator must be deterministic.
+            Some(_) => Cache::new_lru_cache(bytes),
+        }
+    }
+
+    fn table_options(&self) -> BlockBasedOptions {
+        let mut table_options = BlockBasedOptions::default();
+        table_options.set_block_cache(&self.block_cache());
+        table_options.set_format_version(5);
+        table_options.set_bloom_filter(10.0, false);
+        table_options.set_whole_key_filtering(true);
+        // Partition indexes and filters. The whole filter of a table with millions of small rows
+        // would not fit into one cache shard, and would be read again for each key.
+        table_options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table_options.set_partition_filters(true);
+        table_options.set_metadata_block_size(METADATA_BLOCK_BYTES);
+        table_options.set_pin_top_level_index_and_filter(true);
+        table_options.set_cache_index_and_filter_blocks(true);
+        table_options.set_cache_index_and_filter_blocks_with_high_priority(true);
+        table_options.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        table_options.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+        table_options
+    }
+}

@@ -1,0 +1,62 @@
+//! Finds rows (RocksDB entries) that no Raft group owns, when the store is opened. They remain if
+//! the node crashes before it has deleted a replaced, discarded or removed state. Rows are grouped
+//! by *keyspace*, the numeric prefix of their keys; keyspace 0 holds only metadata, and is skipped.
+
+use rocksdb::DB;
+use rustc_hash::FxHashSet;
+
+use super::keys::{KEYSPACE_ID_BYTES, RowRange, data_and_timer_rows, keyspace_end, session_rows};
+use crate::store::StoreError;
+use crate::store::shard::group_state::GroupState;
+
+/// Returns the keyspaces that contain orphaned rows. Each comes with the orphaned range, or with
+/// `None` if no group uses the keyspace. Costs one seek per owned range, and does not scan the
+/// rows.
+pub(in crate::store) fn find_orphans(
+    db: &DB,
+    groups: &[(u32, GroupState)],
+) -> Result<Vec<(u32, Option<RowRange>)>, StoreError> {
+    let states = groups.iter().map(|(_, state)| state);
+    let used_keyspaces: FxHashSet<u32> = states
+        .clone()
+        .flat_map(|state| [state.data_keyspace, state.session_keyspace])
+        .collect();
+    let mut owned: Vec<RowRange> = states
+        .flat_map(|state| {
+            data_and_timer_rows(state.data_keyspace, &state.key_range)
+                .into_iter()
+                .chain([session_rows(state.session_keyspace)])
+        })
+        .collect();
+    owned.sort_unstable();
+    let mut orphans = Vec::new();
+    let mut rows = db.raw_iterator();
+    rows.seek(keyspace_end(0));
+    while let Some(key) = rows.key() {
+        let Some((&id_bytes, _)) = key.split_first_chunk::<KEYSPACE_ID_BYTES>() else {
+            return Err(StoreError::corrupted(
+                "a row key is too short to hold a keyspace id",
+            ));
+        };
+        let keyspace_id = u32::from_be_bytes(id_bytes);
+        let next = owned.partition_point(|(from, _)| &from[..] <= key);
+        let preceding = next.checked_sub(1).map(|index| &owned[index]);
+        // The row is in an owned range, in an unused keyspace, or in a gap between owned ranges. In
+        // each case, continue at the end of that range.
+        let end = if let Some((_, end)) = preceding.filter(|(_, end)| key < &end[..]) {
+            end.clone()
+        } else if !used_keyspaces.contains(&keyspace_id) {
+            orphans.push((keyspace_id, None));
+            keyspace_end(keyspace_id).to_vec()
+        } else {
+            let next = owned.get(next).map(|(from, _)| from);
+            let end = next.filter(|from| from.starts_with(&id_bytes));
+            let end = end.map_or(keyspace_end(keyspace_id).to_vec(), Clone::clone);
+            orphans.push((keyspace_id, Some((key.to_vec(), end.clone()))));
+            end
+        };
+        rows.seek(end);
+    }
+    rows.status()?;
+    Ok(orphans)
+}

@@ -1,0 +1,76 @@
+//! Store statistics, for status and metrics.
+
+use rocksdb::properties;
+
+use super::database::Database;
+use super::keys::data_rows;
+use crate::store::{KeyRange, Store};
+
+/// Sizes are in bytes. Estimates come from RocksDB.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreStatus {
+    /// The size of the live table files.
+    pub bytes: u64,
+    pub memtable_bytes: u64,
+    pub cache_bytes: u64,
+    pub keys_estimate: u64,
+    pub flushes_running: u64,
+    pub compactions_running: u64,
+    pub compaction_pending_bytes: u64,
+    /// Failed flushes and compactions since the store was opened.
+    pub background_errors: u64,
+    /// True if RocksDB has slowed down or stopped writes.
+    pub stalled: bool,
+    /// The number of snapshots held open for paged scans and for reads across shards.
+    pub read_snapshots: u64,
+    /// The number of client sessions, or `None` if a group was busy executing log entries.
+    pub sessions: Option<u64>,
+}
+
+impl Store {
+    /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
+    /// group has no state on this node. Takes a few microseconds.
+    pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
+        let descriptor = self.published.lock().progress(group)?.descriptor.clone();
+        let key_range = descriptor.key_range.clone();
+        let (from, end) = data_rows(descriptor.data_keyspace.id(), &key_range);
+        Some((key_range, self.database.table_bytes(&from, &end)))
+    }
+}
+
+pub(in crate::store) fn status(
+    database: &Database,
+    read_snapshots: usize,
+    sessions: Option<usize>,
+) -> StoreStatus {
+    let read_property = |name: &rocksdb::properties::PropName| property(database, name);
+    StoreStatus {
+        bytes: read_property(properties::LIVE_SST_FILES_SIZE),
+        memtable_bytes: read_property(properties::CUR_SIZE_ALL_MEM_TABLES),
+        cache_bytes: read_property(properties::BLOCK_CACHE_USAGE),
+        keys_estimate: read_property(properties::ESTIMATE_NUM_KEYS),
+        flushes_running: read_property(properties::NUM_RUNNING_FLUSHES),
+        compactions_running: read_property(properties::NUM_RUNNING_COMPACTIONS),
+        compaction_pending_bytes: read_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
+        background_errors: read_property(properties::BACKGROUND_ERRORS),
+        stalled: is_stalled(database),
+        read_snapshots: read_snapshots as u64,
+        sessions: sessions.map(|sessions| sessions as u64),
+    }
+}
+
+pub(in crate::store) fn is_stalled(database: &Database) -> bool {
+    property(database, properties::IS_WRITE_STOPPED) != 0
+        || property(database, properties::ACTUAL_DELAYED_WRITE_RATE) != 0
+}
+
+/// Returns an integer property of RocksDB, or zero if it is unavailable. These values are only
+/// informational.
+fn property(database: &Database, name: &properties::PropName) -> u64 {
+    database
+        .db
+        .property_int_value(name)
+        .ok()
+        .flatten()
+        .unwrap_or(0)
+}

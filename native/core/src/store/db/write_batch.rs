@@ -1,0 +1,215 @@
+//! Builds a RocksDB `WriteBatch` directly as bytes, with one copy per write and no FFI calls.
+//!
+//! ```text
+//! 0          8       12
+//! | sequence | count | records …
+//! put:    | 1 | varint key length | key | varint value length | value |
+//! delete: | 0 | varint key length | key |
+//! range:  | 15 | varint length | start key | varint length | exclusive end key |
+//! ```
+//! Source: RocksDB `db/write_batch.cc`. The layout is stable because RocksDB stores it in its own
+//!         write-ahead log.
+
+use rocksdb::WriteBatch;
+
+use super::keys::{PREFIX_BYTES, Prefix, StoredValue};
+use crate::store::apply::overlay::Overlay;
+use crate::store::read::row_cache::hash;
+
+const HEADER_BYTES: usize = 12;
+const TAG_DELETE: u8 = 0;
+const TAG_PUT: u8 = 1;
+const TAG_DELETE_RANGE: u8 = 15;
+/// The capacity that `clear` retains for the next batch.
+const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+#[derive(Default)]
+pub(in crate::store) struct WriteBatchBuilder {
+    bytes: Vec<u8>,
+    count: u32,
+    deletions: u32,
+    sort_order: Vec<SortEntry>,
+    /// The hashes of the full RocksDB keys that `add_overlay` added.
+    hashes: Vec<u64>,
+}
+
+/// A reference to an overlay write, for sorting by key.
+#[derive(Clone, Copy)]
+struct SortEntry {
+    /// The first eight bytes after the prefix that all keys share, as a number. It decides most
+    /// comparisons.
+    sort_prefix: u64,
+    write_index: u32,
+}
+
+impl WriteBatchBuilder {
+    /// Starts an empty batch. A new builder needs this call too, because it reserves the header.
+    pub(in crate::store) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
+        self.bytes.resize(HEADER_BYTES, 0);
+        (self.count, self.deletions) = (0, 0);
+        self.hashes.clear();
+    }
+
+    /// Returns the number of writes. Each one consumes a RocksDB sequence number.
+    pub(in crate::store) fn count(&self) -> u32 {
+        self.count
+    }
+
+    pub(in crate::store) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Returns the number of point deletions.
+    pub(in crate::store) fn deletions(&self) -> u32 {
+        self.deletions
+    }
+
+    /// Returns the key hashes for invalidating the row cache.
+    pub(in crate::store) fn hashes(&self) -> &[u64] {
+        &self.hashes
+    }
+
+    #[inline]
+    pub(in crate::store) fn put(
+        &mut self,
+        prefix: &Prefix,
+        key: &[u8],
+        header: &[u8],
+        value: &[u8],
+    ) {
+        self.begin_record(TAG_PUT, prefix, key);
+        push_varint(&mut self.bytes, header.len() + value.len());
+        self.bytes.extend_from_slice(header);
+        self.bytes.extend_from_slice(value);
+    }
+
+    #[inline]
+    pub(in crate::store) fn put_value(
+        &mut self,
+        prefix: &Prefix,
+        key: &[u8],
+        value: StoredValue<'_>,
+    ) {
+        let (header, length) = value.header();
+        self.put(prefix, key, &header[..length], value.bytes);
+    }
+
+    #[inline]
+    pub(in crate::store) fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
+        self.deletions += 1;
+        self.begin_record(TAG_DELETE, prefix, key);
+    }
+
+    /// Deletes all keys in `[from, end)`. Both bounds include their prefix.
+    pub(in crate::store) fn delete_range(&mut self, from: &[u8], end: &[u8]) {
+        self.count += 1;
+        self.bytes.push(TAG_DELETE_RANGE);
+        for key in [from, end] {
+            push_varint(&mut self.bytes, key.len());
+            self.bytes.extend_from_slice(key);
+        }
+    }
+
+    #[inline]
+    fn begin_record(&mut self, tag: u8, prefix: &Prefix, key: &[u8]) {
+        self.count += 1;
+        self.bytes.push(tag);
+        push_varint(&mut self.bytes, prefix.len() + key.len());
+        self.bytes.extend_from_slice(prefix);
+        self.bytes.extend_from_slice(key);
+    }
+
+    /// Adds the last write of each key in `overlay`, a list of in-memory writes, in key order.
+    /// RocksDB inserts a sorted batch into the memtable faster.
+    pub(in crate::store) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
+        let writes = overlay.writes();
+        self.sort(overlay);
+        let bytes = overlay.memory_bytes();
+        if let Err(error) = self.bytes.try_reserve(bytes) {
+            // A panic is caught and stops only this eraft node, whereas a failed allocation would
+            // abort the whole process in which it is embedded.
+            panic!("cannot allocate {bytes} bytes for a write batch: {error}");
+        }
+        let sort_order = std::mem::take(&mut self.sort_order);
+        let mut stored_key = prefix.to_vec();
+        for (position, entry) in sort_order.iter().enumerate() {
+            let write = &writes[entry.write_index as usize];
+            let key = overlay.key(write);
+            let next = sort_order.get(position + 1);
+            if next.is_some_and(|next| {
+                next.sort_prefix == entry.sort_prefix
+                    && overlay.key(&writes[next.write_index as usize]) == key
+            }) {
+                continue; // superseded by a later write of the same key
+            }
+            stored_key.truncate(PREFIX_BYTES);
+            stored_key.extend_from_slice(key);
+            self.hashes.push(hash(&stored_key));
+            match overlay.stored_value(write) {
+                None => self.delete(prefix, key),
+                Some(value) => self.put_value(prefix, key, value),
+            }
+        }
+        self.sort_order = sort_order;
+    }
+
+    /// Sorts the overlay's writes by key, then by log order.
+    fn sort(&mut self, overlay: &Overlay) {
+        let writes = overlay.writes();
+        let key = |write_index: u32| overlay.key(&writes[write_index as usize]);
+        let common_length = common_prefix_length(overlay);
+        self.sort_order.clear();
+        self.sort_order
+            .extend((0..writes.len() as u32).map(|write_index| SortEntry {
+                sort_prefix: sort_prefix(&key(write_index)[common_length..]),
+                write_index,
+            }));
+        self.sort_order.sort_unstable_by(|a, b| {
+            a.sort_prefix
+                .cmp(&b.sort_prefix)
+                .then_with(|| key(a.write_index).cmp(key(b.write_index)))
+                .then(a.write_index.cmp(&b.write_index))
+        });
+    }
+
+    /// Returns a `WriteBatch` with a copy of the bytes.
+    pub(in crate::store) fn finish(&mut self) -> WriteBatch {
+        self.bytes[8..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
+        WriteBatch::from_data(&self.bytes)
+    }
+}
+
+/// Returns the length of the prefix that all keys share.
+fn common_prefix_length(overlay: &Overlay) -> usize {
+    let mut keys = overlay.writes().iter().map(|write| overlay.key(write));
+    let Some(first) = keys.next() else {
+        return 0;
+    };
+    keys.fold(first.len(), |common_length, key| {
+        let pairs = first[..common_length].iter().zip(key);
+        pairs.take_while(|(a, b)| a == b).count()
+    })
+}
+
+/// Returns the first eight bytes of `key` as a number with the same sort order.
+fn sort_prefix(key: &[u8]) -> u64 {
+    match key.first_chunk::<8>() {
+        Some(chunk) => u64::from_be_bytes(*chunk),
+        None => {
+            let mut chunk = [0; 8];
+            chunk[..key.len()].copy_from_slice(key);
+            u64::from_be_bytes(chunk)
+        }
+    }
+}
+
+#[inline]
+fn push_varint(out: &mut Vec<u8>, mut value: usize) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}

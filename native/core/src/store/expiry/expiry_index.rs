@@ -1,0 +1,165 @@
+//! An in-memory index of where a group's next keys expire.
+//!
+//! Each key with a TTL has a *timer row* in RocksDB, with the time at which it is due. Timer rows
+//! are stored in key order rather than time order, so a shard split divides them without copying.
+//! This index partitions the key range into *spans*, and holds a lower bound on the due times in
+//! each span. A search (`expiry_search.rs`) *checks out* a span that is due, scans it, and checks
+//! it in with exact times.
+//!
+//! The index only guides the search and affects no result, so it may differ between replicas. After
+//! a restart, all timers form one span that is due immediately.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::store::apply::overlay::{Overlay, Write};
+use crate::store::db::keys::NEVER;
+
+pub(in crate::store) type Key = Arc<[u8]>;
+
+/// The keys in `[first, end)`, and a lower bound on their due times. An empty `end` is unbounded.
+pub(in crate::store) struct TimerSpan {
+    pub(in crate::store) first: Key,
+    pub(in crate::store) end: Key,
+    pub(in crate::store) due: u64,
+}
+
+pub(in crate::store) struct ExpiryIndex {
+    /// Maps each span's first key to its due time. A span ends where the next one begins.
+    spans: BTreeMap<Key, u64>,
+    by_due_time: BTreeSet<(u64, Key)>,
+    /// The earliest due time among the timers that are executed but not yet being written (the open
+    /// apply batch).
+    open_batch_due: u64,
+    /// The earliest due time among the timers that are being written (the closed apply batch).
+    closed_batch_due: u64,
+    /// The earliest due time among the spans that are checked out.
+    checked_out_due: u64,
+    /// The number of timers set since the last search, and in the interval before that search.
+    recent_timer_counts: [usize; 2],
+}
+
+impl ExpiryIndex {
+    pub(in crate::store) fn new(has_timers: bool) -> ExpiryIndex {
+        let mut index = ExpiryIndex {
+            spans: BTreeMap::new(),
+            by_due_time: BTreeSet::new(),
+            open_batch_due: NEVER,
+            closed_batch_due: NEVER,
+            checked_out_due: NEVER,
+            recent_timer_counts: [0; 2],
+        };
+        if has_timers {
+            index.lower_due_time(&[], 0);
+        }
+        index
+    }
+
+    /// Returns a log time (the replicated clock) before which no timer is due.
+    pub(in crate::store) fn earliest_due(&self) -> u64 {
+        let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
+        stored
+            .min(self.open_batch_due)
+            .min(self.closed_batch_due)
+            .min(self.checked_out_due)
+    }
+
+    /// Accounts for timers that were just set in the open apply batch. A timer's `revision` field
+    /// holds its due time.
+    pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
+        self.open_batch_due = timers
+            .iter()
+            .fold(self.open_batch_due, |due, timer| due.min(timer.revision));
+    }
+
+    pub(in crate::store) fn on_apply_batch_closed(&mut self) {
+        self.closed_batch_due = std::mem::replace(&mut self.open_batch_due, NEVER);
+    }
+
+    /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
+    /// `earliest_due()`.
+    pub(in crate::store) fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
+        for timer in timers.writes() {
+            self.lower_due_time(timers.key(timer), timer.revision);
+            self.recent_timer_counts[0] += usize::from(timer.revision != NEVER);
+        }
+        self.closed_batch_due = NEVER;
+        self.earliest_due()
+    }
+
+    /// Marks the spans from `first` on as due, because a split moved their timers to another group.
+    /// The next search finds these spans empty and drops them.
+    pub(in crate::store) fn on_split(&mut self, first: &[u8]) {
+        let later_spans = self.spans.keys().filter(|key| &key[..] > first).cloned();
+        for key in later_spans.chain([first.into()]).collect::<Vec<Key>>() {
+            self.lower_due_time(&key, 0);
+        }
+    }
+
+    /// Called at the start of a search. Returns the sustained number of new timers per search: the
+    /// smaller count of the last two intervals.
+    pub(in crate::store) fn take_arrival_rate(&mut self) -> usize {
+        let [last, previous] = self.recent_timer_counts;
+        self.recent_timer_counts = [0, last];
+        last.min(previous)
+    }
+
+    /// Checks out a span that may contain a timer due by `time`. Until `check_in`, the span's entry
+    /// tracks only newly written timers.
+    pub(in crate::store) fn check_out(&mut self, time: u64) -> Option<TimerSpan> {
+        let (due, first) = self
+            .by_due_time
+            .first()
+            .filter(|(due, _)| *due <= time)?
+            .clone();
+        self.set_span(first.clone(), NEVER);
+        self.checked_out_due = self.checked_out_due.min(due);
+        let mut later_spans = self
+            .spans
+            .range::<[u8], _>((Bound::Excluded(&*first), Bound::Unbounded));
+        let end = later_spans
+            .next()
+            .map(|(end, _)| end.clone())
+            .unwrap_or_default();
+        Some(TimerSpan { first, end, due })
+    }
+
+    /// Replaces a checked-out span with the result of scanning it. `new_spans` subdivide the span.
+    /// If the span is small, `new_spans` is empty and the span is merged into its predecessor, with
+    /// the due time `merged_due`.
+    pub(in crate::store) fn check_in(
+        &mut self,
+        first: &Key,
+        merged_due: u64,
+        new_spans: Vec<(Key, u64)>,
+    ) {
+        let concurrent_due = self.spans.remove(first).unwrap_or(NEVER);
+        self.by_due_time.remove(&(concurrent_due, first.clone()));
+        for (key, due) in new_spans {
+            self.set_span(key, due.min(concurrent_due));
+        }
+        self.lower_due_time(first, merged_due.min(concurrent_due));
+        self.checked_out_due = NEVER;
+    }
+
+    fn lower_due_time(&mut self, key: &[u8], due: u64) {
+        let mut earlier_spans = self
+            .spans
+            .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
+        let span = earlier_spans.next_back();
+        if due < span.map_or(NEVER, |(_, span_due)| *span_due) {
+            self.set_span(
+                span.map(|(first, _)| first.clone()).unwrap_or_default(),
+                due,
+            );
+        }
+    }
+
+    fn set_span(&mut self, first: Key, due: u64) {
+        if let Some(old_due) = self.spans.insert(first.clone(), due) {
+            self.by_due_time.remove(&(old_due, first.clone()));
+        }
+        self.by_due_time.insert((due, first));
+    }
+}

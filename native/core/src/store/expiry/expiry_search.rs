@@ -1,0 +1,167 @@
+//! Finds expired keys, a bounded number at a time, so that the leader can propose their deletion.
+//! Each key with a TTL has a *timer row*, whose revision field holds the time at which it is due.
+//! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
+//! spans that may be due. All times are log time, the replicated clock that each Raft entry
+//! carries.
+
+use flatbuffers::FlatBufferBuilder;
+
+use super::expiry_index::{Key, TimerSpan};
+use crate::command::kind;
+use crate::generated::command::eraft::command as fbs;
+use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_rows};
+use crate::store::{ReadSnapshot, Store, StoreError};
+
+/// The target number of timers in a span. Finding one due timer scans its whole span, but each span
+/// takes about a hundred bytes of memory.
+const TIMERS_PER_SPAN: usize = 64;
+/// The limits of one search: timers read, keys found, and bytes of those keys.
+const TIMERS_SCANNED_MAX: usize = 32 * 1024;
+const KEYS_MAX: usize = 8 * 1024;
+const BYTES_MAX: usize = 256 * 1024;
+/// The base number of keys per search. It is small because deleting the keys delays other commands.
+/// Twice the arrival rate of new timers is added to it, so that expiry keeps up with writers.
+const KEYS_MIN: usize = 128;
+
+impl Store {
+    /// Returns a log time before which no key of the group expires, considering all executed
+    /// records. Returns `None` if the group has no timers. Does no I/O.
+    pub fn earliest_expiry(&self, group: u32) -> Option<u64> {
+        let due = self
+            .apply_states
+            .find(group)?
+            .expiry_index
+            .lock()
+            .earliest_due();
+        (due != NEVER).then_some(due)
+    }
+
+    /// Appends a `CommandBatch` of expire commands for keys that are due at the applied log time.
+    /// Appends nothing if there are none. If `earliest_expiry` is still in the past afterwards,
+    /// more keys may be due. Reads from disk.
+    pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let slot = self
+            .apply_states
+            .find(group)
+            .ok_or(StoreError::WrongShard)?;
+        let _search_guard = slot.expiry_search_lock.lock();
+        let arrival_rate = slot.expiry_index.lock().take_arrival_rate();
+        let mut search = ExpirySearch {
+            keys_max: KEYS_MAX.min(KEYS_MIN + 2 * arrival_rate),
+            time: self.applied(group).time,
+            ..ExpirySearch::default()
+        };
+        let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
+        while !search.is_at_limit() && outcome.is_ok() {
+            let Some(span) = slot.expiry_index.lock().check_out(search.time) else {
+                break;
+            };
+            // Take the snapshot after the check-out. Each timer is then either in the snapshot, or
+            // added to the index later.
+            let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard);
+            let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
+            let scan_result = scan_result.unwrap_or_else(|error| {
+                outcome = Err(error);
+                (span.due, Vec::new())
+            });
+            scanned_spans.push((span.first, scan_result));
+        }
+        // Check the spans in by ascending key, so that none is merged into a span that is still
+        // checked out.
+        scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let mut index = slot.expiry_index.lock();
+        for (first, (merged_due, new_spans)) in scanned_spans {
+            index.check_in(&first, merged_due, new_spans);
+        }
+        search.finish(out);
+        outcome
+    }
+}
+
+#[derive(Default)]
+struct ExpirySearch {
+    time: u64,
+    keys_max: usize,
+    timers_scanned: usize,
+    commands: Vec<fbs::CommandHeader>,
+    keys: Vec<u8>,
+}
+
+impl ExpirySearch {
+    fn is_at_limit(&self) -> bool {
+        self.timers_scanned >= TIMERS_SCANNED_MAX
+            || self.commands.len() >= self.keys_max
+            || self.keys.len() >= BYTES_MAX
+    }
+
+    /// Collects the due keys of a span. Returns `merged_due` and `new_spans` for
+    /// `ExpiryIndex::check_in`. A span with a collected key stays due, because the proposal that
+    /// deletes the key may be lost.
+    fn scan_span(
+        &mut self,
+        snapshot: &ReadSnapshot,
+        span: &TimerSpan,
+    ) -> Result<(u64, Vec<(Key, u64)>), StoreError> {
+        let key_range = &snapshot.descriptor().key_range;
+        let keyspace = snapshot.descriptor().data_keyspace.id();
+        let (group_rows, span_rows) = (
+            timer_rows(keyspace, &key_range.start, &key_range.end),
+            timer_rows(keyspace, &span.first, &span.end),
+        );
+        let end = group_rows.1.min(span_rows.1);
+        let mut timers = snapshot.iterator((group_rows.0.max(span_rows.0).min(end.clone()), end));
+        timers.seek_to_first();
+        // The seek counts as the scan of one full span.
+        self.timers_scanned += TIMERS_PER_SPAN;
+        let (mut new_spans, mut count) = (vec![(span.first.clone(), NEVER)], 0);
+        while let Some((key, row)) = timers.item() {
+            let (key, due) = (&key[PREFIX_BYTES..], StoredValue::parse(row)?.revision);
+            if count > 0 && count % TIMERS_PER_SPAN == 0 {
+                if self.is_at_limit() {
+                    new_spans.push((key.into(), span.due));
+                    break;
+                }
+                new_spans.push((key.into(), NEVER));
+            }
+            let (_, span_due) = new_spans.last_mut().expect("the list starts with one span");
+            *span_due = due.min(*span_due);
+            if due <= self.time {
+                self.commands.push(fbs::CommandHeader::new(
+                    kind::EXPIRE,
+                    0,
+                    0,
+                    key.len() as u32,
+                    0,
+                    0,
+                    0,
+                ));
+                self.keys.extend_from_slice(key);
+            }
+            (count, self.timers_scanned) = (count + 1, self.timers_scanned + 1);
+            timers.next();
+        }
+        timers.status()?;
+        // A span with few timers, none of them due, is merged into its predecessor.
+        let is_small = count < TIMERS_PER_SPAN / 4 && new_spans[0].1 > self.time;
+        Ok(if is_small {
+            (new_spans[0].1, Vec::new())
+        } else {
+            (NEVER, new_spans)
+        })
+    }
+
+    fn finish(&self, out: &mut Vec<u8>) {
+        if self.commands.is_empty() {
+            return;
+        }
+        let mut builder = FlatBufferBuilder::new();
+        let fields = fbs::CommandBatchArgs {
+            commands: Some(builder.create_vector(&self.commands)),
+            data: Some(builder.create_vector(&self.keys)),
+            ..Default::default()
+        };
+        let batch = fbs::CommandBatch::create(&mut builder, &fields);
+        builder.finish_minimal(batch);
+        out.extend_from_slice(builder.finished_data());
+    }
+}

@@ -1,0 +1,131 @@
+//! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
+//! log entry) carries.
+//!
+//! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
+//! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
+//! deletes read nothing, so they may leave a stale timer, which is removed when it becomes due. If
+//! the key is a distributed lock, its timer row also holds the lock's state (see `locks.rs`).
+//!
+//! SAFETY: an expired key is invisible, however late it is deleted.
+//! Claim:   from the first record whose log time reaches the expiry time, every command and read
+//!          treats the key as absent.
+//! Why:     commands compare the expiry time with their record's log time, and reads with their
+//!          snapshot's. Both come from the log and never decrease. The expire command makes the
+//!          same comparison, so it keeps a key that was rewritten after the leader found it.
+//! Assumes: values are read through `Executor::current` or `StoredValue::parse_if_live`.
+//! Tested:  tests/store/expiry.rs
+
+use crate::store::StoreError;
+use crate::store::apply::executor::Executor;
+use crate::store::apply::results::Outcome;
+use crate::store::db::keys::NEVER;
+use crate::store::watch::change_log::cause;
+
+/// A key is not deleted while a cross-shard transaction has locked it. Its timer is postponed by
+/// this much.
+const LOCKED_KEY_RETRY_MS: u64 = 250;
+
+impl Executor<'_> {
+    /// Returns the log time `ttl_ms` after the current record. A TTL of zero yields `NEVER`.
+    #[inline]
+    pub(in crate::store) fn expiry_time(&self, ttl_ms: u64) -> u64 {
+        match ttl_ms {
+            0 => NEVER,
+            _ => self.time.saturating_add(ttl_ms),
+        }
+    }
+
+    /// Sets the expiry time and the timer of `key`. The most recent write must be a put of `key`.
+    #[inline]
+    pub(in crate::store) fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
+        if expires_at != NEVER {
+            self.open_batch.overlay.last_write().expires_at = expires_at;
+            self.open_batch.timers.put(key, expires_at, &[]);
+        }
+    }
+
+    /// Changes a key's expiry time, and keeps its value and revision. The result is 1 if the key
+    /// exists, and 0 otherwise.
+    pub(in crate::store) fn touch(
+        &mut self,
+        key: &[u8],
+        expires_at: u64,
+    ) -> Result<Outcome, StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
+        }
+        Ok(Outcome::number(self.update_expiry(key, expires_at)?.into()))
+    }
+
+    /// Like `touch`, but never rejected by the cost budget. Returns true if the key exists.
+    pub(in crate::store) fn update_expiry(
+        &mut self,
+        key: &[u8],
+        expires_at: u64,
+    ) -> Result<bool, StoreError> {
+        let current = self.current(key)?;
+        let Some((revision, value)) = current.entry(&self.open_batch.overlay) else {
+            return Ok(false);
+        };
+        let value = value.to_vec();
+        self.budget.charge(value.len());
+        self.open_batch.overlay.put(key, revision, &value);
+        self.open_batch.overlay.last_write().is_touch = true;
+        match expires_at {
+            NEVER => self.open_batch.timers.delete(key, NEVER),
+            _ => self.set_expiry_of_last_write(key, expires_at),
+        }
+        Ok(true)
+    }
+
+    /// Deletes the key if it has expired, and reschedules or removes its timer. `load_lock_state`
+    /// and `save_lock_state` do this work for every key, whether or not it is a lock. A command
+    /// with an empty key only advances log time.
+    pub(in crate::store) fn expire(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Outcome, StoreError> {
+        if key.is_empty() {
+            return Ok(Outcome::DONE);
+        }
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
+        }
+        if self.open_batch.txn_locks.is_locked(key) {
+            let timer = self.timer(key)?;
+            let lock_state = timer
+                .entry(&self.open_batch.timers)
+                .unwrap_or_default()
+                .1
+                .to_vec();
+            self.budget.charge(lock_state.len());
+            self.open_batch
+                .timers
+                .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
+            return Ok(Outcome::DONE);
+        }
+        let lock_state = self.load_lock_state(key, revision)?;
+        self.save_lock_state(key, &lock_state);
+        Ok(Outcome::DONE)
+    }
+
+    /// Deletes the key if it has expired. Returns its revision and expiry time if it is still live.
+    pub(in crate::store) fn delete_if_expired(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<(u64, u64)>, StoreError> {
+        let current = self.current_including_expired(key)?;
+        let Some(stored) = current.stored(&self.open_batch.overlay) else {
+            return Ok(None);
+        };
+        self.budget.charge(stored.bytes.len());
+        if stored.expires_at > self.time {
+            return Ok(Some((stored.revision, stored.expires_at)));
+        }
+        self.open_batch.overlay.delete(key, revision);
+        self.open_batch.overlay.last_write().cause = cause::EXPIRED;
+        Ok(None)
+    }
+}

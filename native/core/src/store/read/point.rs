@@ -1,0 +1,389 @@
+//! Point reads (gets) from one read snapshot. A caller on a latency-sensitive thread can restrict a
+//! read to memory, and repeat it on another thread if it misses. A *stored key* is a client's key
+//! with its RocksDB prefix, and a *row* is the stored value with its header.
+
+use std::borrow::Cow;
+
+use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
+use rustc_hash::FxHashMap;
+
+use super::row_cache::{RowCache, hash};
+use crate::command::{ReadRequest, parse_read};
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use crate::store::encode::{ReadResultWriter, WrittenEntry};
+use crate::store::shard::descriptor::RangeDescriptor;
+use crate::store::{ReadSnapshot, Store, StoreError};
+
+/// The number of keys per `MultiGet`. RocksDB probes their filters and blocks together, and pins at
+/// most this many values.
+const BATCH_KEYS: usize = 32;
+/// A value of at least this size is fetched only once per request, even if its key is repeated.
+const LARGE_VALUE_BYTES: usize = 4 * 1024;
+/// When a response is full, further values are still fetched to report their lengths, until this
+/// many bytes were fetched in total.
+const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The storage tiers that a read may access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadTier {
+    /// Only memtables and caches. This does no I/O, so it is safe on the Node.js event loop thread.
+    Memory,
+    /// Memory and disk.
+    All,
+}
+
+/// The result of `Store::get_cached`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CachedRead {
+    Found,
+    Absent,
+    NotInMemory,
+}
+
+impl Store {
+    /// Handles a `ReadBatch` and appends a `ReadResult` to `out`, without padding. Values that
+    /// would not fit into a client frame are omitted and flagged.
+    ///
+    /// With `ReadTier::Memory`, returns false and appends nothing if a key is not cached. Fails
+    /// with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another group
+    /// serves its keys.
+    pub fn read(
+        &self,
+        snapshot: &ReadSnapshot,
+        batch: &[u8],
+        tier: ReadTier,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        match tier {
+            ReadTier::Memory => {
+                self.read_cached_within(snapshot, batch, &mut usize::MAX.clone(), out)
+            }
+            ReadTier::All => {
+                let request = parse_read(batch)?;
+                let snapshot = &*self.snapshot_for(&request, snapshot)?;
+                snapshot.check_read(&request)?;
+                let start = out.len();
+                let result = read_from_disk(snapshot, self.row_cache(), &request, out);
+                if result.is_err() {
+                    out.truncate(start);
+                }
+                result.map(|()| true)
+            }
+        }
+    }
+
+    /// Like `read` with `ReadTier::Memory`, for a latency-sensitive thread. Also returns false if
+    /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
+    /// read does not complete.
+    pub fn read_cached_within(
+        &self,
+        snapshot: &ReadSnapshot,
+        batch: &[u8],
+        budget_bytes: &mut usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        let request = parse_read(batch)?;
+        let snapshot = &*self.snapshot_for(&request, snapshot)?;
+        snapshot.check_read(&request)?;
+        let start = out.len();
+        let result = read_from_memory(snapshot, self.row_cache(), &request, budget_bytes, out);
+        if !matches!(result, Ok(true)) {
+            out.truncate(start);
+        }
+        result
+    }
+
+    /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
+    /// specifies, or else `current`.
+    fn snapshot_for<'v>(
+        &self,
+        request: &ReadRequest<'_>,
+        current: &'v ReadSnapshot,
+    ) -> Result<Cow<'v, ReadSnapshot>, StoreError> {
+        let Some(snapshot_id) = request.cross_shard_snapshot_id else {
+            return Ok(Cow::Borrowed(current));
+        };
+        let snapshot = self
+            .cross_shard_snapshot_for_key(snapshot_id, request.keys().next().unwrap_or_default());
+        snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
+    }
+
+    /// Appends the current value of `key` to `out`, as a new read snapshot would see it. Reads only
+    /// from memory.
+    pub fn get_cached(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<CachedRead, StoreError> {
+        if let Some(found) = self.get_from_row_cache(group, key, out)? {
+            return Ok(found);
+        }
+        let Some(snapshot) = self
+            .read_snapshot(group)
+            .filter(|snapshot| is_readable(snapshot.descriptor(), key))
+        else {
+            return Ok(CachedRead::NotInMemory);
+        };
+        let key = stored_key(snapshot.descriptor(), key);
+        let db = &snapshot.database().db;
+        let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
+        else {
+            return Ok(CachedRead::NotInMemory);
+        };
+        if let (Some(row), Some(mut row_cache)) = (&row, self.row_cache().try_lock()) {
+            row_cache.insert(&key, hash(&key), snapshot.sequence_number(), row);
+        }
+        append_cached_value(row.as_deref(), snapshot.applied().time, out)
+    }
+
+    /// Reads `key` from the row cache. Returns `None` on a miss.
+    ///
+    /// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
+    /// RocksDB's mutex twice.
+    /// Claim:   the value is the one that a read snapshot created at this moment would see.
+    /// Why:     while no write is pending and the `published` lock prevents a new one, that
+    ///          snapshot would have this group state and the latest sequence number. The row cache
+    ///          needs only the sequence number of a snapshot.
+    /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
+    fn get_from_row_cache(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<CachedRead>, StoreError> {
+        let (key, time, sequence) = {
+            let published = self.published.lock();
+            let state = published.progress(group);
+            let state = state.filter(|state| is_readable(&state.descriptor, key));
+            let Some(state) = state.filter(|_| published.pending_write.is_none()) else {
+                return Ok(None);
+            };
+            let sequence = self.database().db.latest_sequence_number();
+            (
+                stored_key(&state.descriptor, key),
+                state.applied.time,
+                sequence,
+            )
+        };
+        let Some(row_cache) = self.row_cache().try_lock() else {
+            return Ok(None);
+        };
+        let row = row_cache.find(&key, hash(&key), sequence);
+        row.map(|row| append_cached_value(Some(row), time, out))
+            .transpose()
+    }
+}
+
+fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
+    descriptor.key_range.contains_client_key(key) && !descriptor.txn_locks.is_locked(key)
+}
+
+fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
+    [&data_prefix(descriptor.data_keyspace.id())[..], key].concat()
+}
+
+fn append_cached_value(
+    row: Option<&[u8]>,
+    time: u64,
+    out: &mut Vec<u8>,
+) -> Result<CachedRead, StoreError> {
+    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, time))? else {
+        return Ok(CachedRead::Absent);
+    };
+    out.extend_from_slice(stored.bytes);
+    Ok(CachedRead::Found)
+}
+
+/// The result of a RocksDB lookup.
+type GetResult<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
+
+/// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
+/// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
+/// access the disk.
+fn read_from_memory(
+    snapshot: &ReadSnapshot,
+    row_cache: &RowCache,
+    request: &ReadRequest<'_>,
+    budget_bytes: &mut usize,
+    out: &mut Vec<u8>,
+) -> Result<bool, StoreError> {
+    let sequence = snapshot.sequence_number();
+    let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    let mut row_cache = row_cache.try_lock();
+    let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
+    let hashes: Vec<u64> = request
+        .keys()
+        .map(|key| hash(replace_key_suffix(&mut stored_key, key)))
+        .collect();
+    for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
+        if let (Some(row_cache), 0) = (&row_cache, index % BATCH_KEYS) {
+            row_cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
+        }
+        replace_key_suffix(&mut stored_key, key);
+        let cached = row_cache
+            .as_ref()
+            .and_then(|row_cache| row_cache.find(&stored_key, hash, sequence));
+        if cached.is_some_and(|value| try_spend(budget_bytes, value.len())) {
+            response.add(key, cached)?;
+            continue;
+        }
+        if cached.is_some() || *budget_bytes == 0 {
+            return Ok(false);
+        }
+        let options = snapshot.cache_only_options();
+        let Some(found) =
+            incomplete_to_none(snapshot.database().db.get_pinned_opt(&stored_key, options))?
+        else {
+            return Ok(false);
+        };
+        if !try_spend(budget_bytes, found.as_ref().map_or(0, |value| value.len())) {
+            return Ok(false);
+        }
+        response.add(key, found.as_deref())?;
+        if let (Some(row_cache), Some(value)) = (&mut row_cache, &found) {
+            row_cache.insert(&stored_key, hash, sequence, value);
+        }
+    }
+    response.writer.finish();
+    Ok(true)
+}
+
+fn replace_key_suffix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
+    stored_key.truncate(PREFIX_BYTES);
+    stored_key.extend_from_slice(key);
+    stored_key
+}
+
+/// Subtracts `bytes` from the budget if they fit. Otherwise halves the budget and returns false, so
+/// that smaller values can still be read but repeated failures exhaust it quickly.
+fn try_spend(budget_bytes: &mut usize, bytes: usize) -> bool {
+    let fits = bytes <= *budget_bytes;
+    *budget_bytes = if fits {
+        *budget_bytes - bytes
+    } else {
+        *budget_bytes / 2
+    };
+    fits
+}
+
+fn read_from_disk(
+    snapshot: &ReadSnapshot,
+    row_cache: &RowCache,
+    request: &ReadRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), StoreError> {
+    let db = &snapshot.database().db;
+    let options = snapshot.disk_options();
+    let family = db
+        .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
+        .ok_or_else(|| StoreError::corrupted("the default column family is missing"))?;
+    let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
+    let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    let mut large_values: FxHashMap<&[u8], WrittenEntry> = FxHashMap::default();
+    let mut fetched_bytes = 0;
+    let mut keys = request.keys().peekable();
+    while keys.peek().is_some() {
+        if fetched_bytes > FETCH_BYTES_MAX && !request.no_values {
+            keys.by_ref().for_each(|key| match large_values.get(key) {
+                Some(&written) => response.writer.push_duplicate(written),
+                None => response.writer.push_unread(),
+            });
+            break;
+        }
+        let chunk: Vec<&[u8]> = keys.by_ref().take(BATCH_KEYS).collect();
+        let to_fetch = chunk.iter().filter(|key| !large_values.contains_key(*key));
+        let stored_keys: Vec<Vec<u8>> = to_fetch.map(|key| [&prefix[..], key].concat()).collect();
+        let mut found = if let [key] = &stored_keys[..] {
+            vec![db.get_pinned_opt(key, options)]
+        } else {
+            db.batched_multi_get_cf_opt(family, &stored_keys, false, options)
+        }
+        .into_iter();
+        let already_written: Vec<Option<WrittenEntry>> = chunk
+            .iter()
+            .map(|key| large_values.get(key).copied())
+            .collect();
+        for (key, already_written) in chunk.into_iter().zip(already_written) {
+            if let Some(written) = already_written {
+                response.writer.push_duplicate(written);
+                continue;
+            }
+            let stored = found.next().expect("MultiGet returns one result per key")?;
+            let written = response.add(key, stored.as_deref())?;
+            let bytes = stored.map_or(0, |stored| stored.len());
+            fetched_bytes += bytes;
+            if bytes >= LARGE_VALUE_BYTES {
+                large_values.extend(written.map(|written| (key, written)));
+            }
+        }
+    }
+    response.writer.finish();
+    Ok(())
+}
+
+/// Builds the `ReadResult` for one request.
+struct ReadResponse<'o> {
+    writer: ReadResultWriter<'o>,
+    no_values: bool,
+    time: u64,
+    snapshot: &'o ReadSnapshot,
+    /// The cache that issues absence tokens, or `None` if the request does not want them.
+    token_source: Option<&'o RowCache>,
+}
+
+impl<'o> ReadResponse<'o> {
+    fn new(
+        snapshot: &'o ReadSnapshot,
+        row_cache: &'o RowCache,
+        request: &ReadRequest<'_>,
+        out: &'o mut Vec<u8>,
+    ) -> ReadResponse<'o> {
+        ReadResponse {
+            writer: ReadResultWriter::new(out, snapshot.revision(), request.count()),
+            no_values: request.no_values,
+            time: snapshot.applied().time,
+            snapshot,
+            token_source: request.wants_absence_tokens.then_some(row_cache),
+        }
+    }
+
+    /// Returns the absence token of `key`, with which a client can tell whether an absent key was
+    /// written between two reads (see `RowCache::absence_token`). Zero means no token. A key that a
+    /// cross-shard transaction has locked gets none, because it may have expired here while it is
+    /// still live on the transaction's coordinator.
+    fn absence_token(&self, key: &[u8]) -> u64 {
+        let descriptor = self.snapshot.descriptor();
+        let Some(row_cache) = self
+            .token_source
+            .filter(|_| !descriptor.txn_locks.is_locked(key))
+        else {
+            return 0;
+        };
+        row_cache.absence_token(
+            &stored_key(descriptor, key),
+            self.snapshot.sequence_number(),
+        )
+    }
+
+    /// Adds the entry for the next key, given its row in RocksDB.
+    fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
+        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.time))?;
+        let Some(stored) = stored else {
+            self.writer.push_absent(self.absence_token(key));
+            return Ok(None);
+        };
+        let value = (!self.no_values).then_some(stored.bytes);
+        Ok(Some(self.writer.push_present(stored.revision, value)))
+    }
+}
+
+/// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
+fn incomplete_to_none(
+    found: GetResult<'_>,
+) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
+        found => Ok(Some(found?)),
+    }
+}

@@ -1,0 +1,178 @@
+//! Read snapshots: a RocksDB snapshot together with one Raft group's key range and applied position
+//! at that moment. All reads and scans go through one. They are unrelated to Raft snapshots.
+
+use std::sync::Arc;
+
+use rocksdb::{DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot};
+
+use crate::command::ReadRequest;
+use crate::store::db::database::{Database, snapshot_options};
+use crate::store::db::keys::{Prefix, RowRange};
+use crate::store::shard::descriptor::RangeDescriptor;
+use crate::store::{AppliedPosition, Store, StoreError};
+
+/// An immutable view of one group's state. Clones share the snapshot, and may be sent to other
+/// threads.
+#[derive(Clone)]
+pub struct ReadSnapshot(Arc<ReadSnapshotInner>);
+
+struct ReadSnapshotInner {
+    snapshot: OwnedSnapshot,
+    group: u32,
+    descriptor: Arc<RangeDescriptor>,
+    applied: AppliedPosition,
+    sequence_number: u64,
+}
+
+/// A RocksDB snapshot that keeps its database alive. The field order matters, because fields are
+/// dropped in this order.
+pub(in crate::store) struct OwnedSnapshot {
+    cache_only_options: ReadOptions,
+    disk_options: ReadOptions,
+    snapshot: Snapshot<'static>,
+    database: Arc<Database>,
+}
+
+impl OwnedSnapshot {
+    pub(in crate::store) fn sequence_number(&self) -> u64 {
+        self.snapshot.sequence_number()
+    }
+}
+
+impl ReadSnapshot {
+    pub(in crate::store) fn pin(database: &Arc<Database>) -> OwnedSnapshot {
+        let database = Arc::clone(database);
+        let snapshot = database.db.snapshot();
+        // SAFETY: this extends the lifetime of the snapshot's borrow of `database.db` to 'static.
+        // Claim:   the reference inside `snapshot` is valid until `snapshot` is dropped.
+        // Why:     it points into the `Arc`'s allocation, which does not move. The clone in the
+        //          `database` field keeps that allocation alive, and is dropped last.
+        // Assumes: the field order of `OwnedSnapshot`. `snapshot` is private, and is never exposed
+        //          with the 'static lifetime.
+        // Tested:  `tests/store/reads.rs`, a read snapshot that outlives its store.
+        let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
+        let (cache_only_options, disk_options) = snapshot_options(&snapshot);
+        OwnedSnapshot {
+            cache_only_options,
+            disk_options,
+            snapshot,
+            database,
+        }
+    }
+
+    pub(in crate::store) fn new(
+        snapshot: OwnedSnapshot,
+        group: u32,
+        descriptor: Arc<RangeDescriptor>,
+        applied: AppliedPosition,
+    ) -> ReadSnapshot {
+        ReadSnapshot(Arc::new(ReadSnapshotInner {
+            sequence_number: snapshot.sequence_number(),
+            snapshot,
+            group,
+            descriptor,
+            applied,
+        }))
+    }
+
+    /// Returns the revision of the snapshot. It contains all commands up to this revision, and no
+    /// later ones.
+    pub fn revision(&self) -> u64 {
+        self.0.applied.revision
+    }
+
+    /// Returns the position of the last log entry that the snapshot contains.
+    pub(in crate::store) fn applied(&self) -> AppliedPosition {
+        self.0.applied
+    }
+
+    pub fn group(&self) -> u32 {
+        self.0.group
+    }
+
+    pub(in crate::store) fn descriptor(&self) -> &RangeDescriptor {
+        &self.0.descriptor
+    }
+
+    /// Fails with `WrongShard` if the group does not serve the requested keys, and with `KeyLocked`
+    /// if a cross-shard transaction has locked one of them.
+    pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
+        let txn_locks = &self.descriptor().txn_locks;
+        let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
+        match self
+            .descriptor()
+            .accepts_read(request.system, request.keys())
+        {
+            true if txn_locks.has_locked_keys() && request.keys().any(is_blocked) => {
+                Err(StoreError::KeyLocked)
+            }
+            true => Ok(()),
+            false => Err(StoreError::WrongShard),
+        }
+    }
+
+    /// Returns RocksDB's sequence number of the snapshot.
+    pub(in crate::store) fn sequence_number(&self) -> u64 {
+        self.0.sequence_number
+    }
+
+    /// Returns options for reads that must not access the disk.
+    pub(in crate::store) fn cache_only_options(&self) -> &ReadOptions {
+        &self.0.snapshot.cache_only_options
+    }
+
+    /// Returns options for reads that may access the disk.
+    pub(in crate::store) fn disk_options(&self) -> &ReadOptions {
+        &self.0.snapshot.disk_options
+    }
+
+    pub(in crate::store) fn get(
+        &self,
+        prefix: &Prefix,
+        key: &[u8],
+    ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
+        self.database()
+            .get(&[&prefix[..], key].concat(), self.disk_options())
+    }
+
+    /// Returns an iterator over a range of rows. The caller must seek it first.
+    pub(in crate::store) fn iterator(&self, (from, end): RowRange) -> DBRawIterator<'_> {
+        let mut options = ReadOptions::default();
+        options.set_snapshot(self.rocksdb_snapshot());
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(end);
+        self.database().db.raw_iterator_opt(options)
+    }
+
+    pub(in crate::store) fn rocksdb_snapshot(&self) -> &Snapshot<'_> {
+        &self.0.snapshot.snapshot
+    }
+
+    pub(in crate::store) fn database(&self) -> &Database {
+        &self.0.snapshot.database
+    }
+}
+
+impl Store {
+    /// Takes a snapshot of the group's applied state. The reads of one event-loop iteration share
+    /// it: keep it while any of them is running, on any thread, and then drop it. If the group's
+    /// state is replaced later, the snapshot still sees the old state.
+    ///
+    /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
+    pub fn read_snapshot(&self, group: u32) -> Option<ReadSnapshot> {
+        let published = self.published.lock();
+        let snapshot = ReadSnapshot::pin(&self.database);
+        let sequence_number = snapshot.sequence_number();
+        let pending = published.pending_write.as_ref();
+        let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
+        let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))
+        {
+            Some(written) => written,
+            None => {
+                let state = published.progress(group)?;
+                (state.descriptor.clone(), state.applied)
+            }
+        };
+        Some(ReadSnapshot::new(snapshot, group, descriptor, applied))
+    }
+}

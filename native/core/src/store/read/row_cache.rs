@@ -1,0 +1,309 @@
+//! A cache of recently read rows. A hit costs one hash table lookup instead of a search through
+//! RocksDB's memtables and files.
+//!
+//! SAFETY: a cached value is the one that the reader's snapshot holds.
+//! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
+//!          under the key.
+//! Why:     an entry was read from a snapshot at some sequence number `m`. Before a write goes to
+//!          RocksDB, each of its keys is stamped with the sequence number at which the write
+//!          becomes visible. An entry is used only if its key's stamp is at most both `n` and `m`,
+//!          so no write to the key lies between the two snapshots.
+//! Assumes: there is one writer, and its sequence numbers increase. Stamping precedes the write, so
+//!          a reader whose snapshot contains the write also sees the stamp. Keys that share a stamp
+//!          only cause extra misses.
+//! Tested:  `tests/store/concurrent.rs`, where readers share cached values during writes; the tests
+//!          below.
+
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher};
+use std::hint::black_box;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use rustc_hash::FxBuildHasher;
+
+/// The number of write stamps. A stamp holds the RocksDB sequence number of the last write to any
+/// key that hashes to it.
+const WRITE_STAMP_COUNT: usize = 1 << 16;
+/// The slots per bucket. One bucket fills a CPU cache line.
+const WAYS: usize = 4;
+/// The table has one slot for this many bytes of capacity.
+const BYTES_PER_SLOT: usize = 128;
+/// An entry larger than the capacity divided by this number is not cached, because it would evict
+/// too many others.
+const ENTRY_SIZE_DIVISOR: usize = 64;
+/// The size of a CPU cache line. Only the first `PREFETCH_LINES` of an entry are prefetched; the
+/// hardware prefetches the others.
+const CACHE_LINE_BYTES: usize = 64;
+const PREFETCH_LINES: usize = 6;
+const ENTRY_HEADER_BYTES: usize = 12;
+
+pub(in crate::store) struct RowCache {
+    write_stamps: Box<[AtomicU64]>,
+    ring: Mutex<EntryRing>,
+    /// Randomizes absence tokens.
+    seed: u64,
+}
+
+/// A ring buffer of entries in insertion order, and a hash table that points into it.
+///
+/// ```text
+/// entry: | sequence number u64 | key length u32 | key | value as stored |
+/// ```
+pub(in crate::store) struct EntryRing {
+    capacity: usize,
+    /// Allocated on the first insert.
+    memory: Vec<u8>,
+    buckets: Vec<[Slot; WAYS]>,
+    /// The total bytes ever used. The next entry starts at this position, modulo the capacity.
+    end: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Slot {
+    position: u64,
+    /// Zero if the slot is empty.
+    length: u32,
+    /// Some bits of the key's hash, to reject most other keys without reading the entry.
+    tag: u32,
+}
+
+/// Hashes a full RocksDB key.
+pub(in crate::store) fn hash(key: &[u8]) -> u64 {
+    FxBuildHasher.hash_one(key)
+}
+
+impl RowCache {
+    /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
+    /// opened.
+    pub(in crate::store) fn new(capacity: usize, seed: u64) -> RowCache {
+        RowCache {
+            seed,
+            write_stamps: (0..WRITE_STAMP_COUNT).map(|_| AtomicU64::new(0)).collect(),
+            ring: Mutex::new(EntryRing {
+                capacity,
+                memory: Vec::new(),
+                buckets: Vec::new(),
+                end: 0,
+            }),
+        }
+    }
+
+    /// Stamps the keys with these hashes for a write that will become visible at `sequence`.
+    pub(in crate::store) fn record_writes(&self, hashes: &[u64], sequence: u64) {
+        for &hash in hashes {
+            self.write_stamps[stamp_index(hash)].store(sequence, Ordering::Release);
+        }
+    }
+
+    /// Returns a token that stands in for the revision of a key which is absent in the snapshot at
+    /// `sequence`. Tokens are below 2^53. Zero means that no token is available.
+    ///
+    /// SAFETY: a key that is absent in two reads may have existed between them.
+    /// Claim:   if two snapshots yield the same token, the key was not written between them, except
+    ///          with probability 2^-52.
+    /// Why:     the token is a hash of the seed, the key with its keyspace id, and the write stamp.
+    ///          Equal tokens thus come from the same open store and keyspace, where every write is
+    ///          stamped, and the last stamped write precedes both snapshots.
+    /// Assumes: a state that replaces another one gets a new keyspace.
+    /// Tested:  test/scenarios/shards/get-many.test.ts
+    pub(in crate::store) fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
+        let last_write = self.write_stamps[stamp_index(hash(stored_key))].load(Ordering::Acquire);
+        if last_write > sequence {
+            return 0;
+        }
+        let mut hasher = DefaultHasher::new();
+        (self.seed, stored_key, last_write).hash(&mut hasher);
+        // Keep 53 bits, which JavaScript represents exactly, and avoid zero.
+        hasher.finish() >> 11 | 1
+    }
+
+    /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.
+    pub(in crate::store) fn try_lock(&self) -> Option<RowCacheGuard<'_>> {
+        let ring = self.ring.try_lock()?;
+        Some(RowCacheGuard {
+            write_stamps: &self.write_stamps,
+            ring,
+        })
+    }
+}
+
+fn stamp_index(hash: u64) -> usize {
+    (hash >> 48) as usize % WRITE_STAMP_COUNT
+}
+
+pub(in crate::store) struct RowCacheGuard<'c> {
+    write_stamps: &'c [AtomicU64],
+    ring: MutexGuard<'c, EntryRing>,
+}
+
+impl RowCacheGuard<'_> {
+    /// Loads the memory that `find` will read for these keys into the CPU cache. The cache misses
+    /// overlap here, whereas in `find` they would be sequential.
+    pub(in crate::store) fn prefetch(&self, hashes: &[u64]) {
+        let ring = &*self.ring;
+        if ring.buckets.is_empty() {
+            return;
+        }
+        let bucket = |hash: u64| &ring.buckets[hash as usize % ring.buckets.len()];
+        for &hash in hashes {
+            let [first, .., last] = bucket(hash);
+            black_box((
+                first.position,
+                last.tag,
+                self.write_stamps[stamp_index(hash)].load(Ordering::Relaxed),
+            ));
+        }
+        for &hash in hashes {
+            let entry = bucket(hash).iter().find_map(|slot| ring.entry(slot, hash));
+            for byte in entry
+                .unwrap_or_default()
+                .iter()
+                .step_by(CACHE_LINE_BYTES)
+                .take(PREFETCH_LINES)
+            {
+                black_box(*byte);
+            }
+        }
+    }
+
+    /// Returns the value of `key` in the snapshot at `sequence`, if it is cached.
+    pub(in crate::store) fn find(&self, key: &[u8], hash: u64, sequence: u64) -> Option<&[u8]> {
+        let (cached_sequence, value) = self.ring.find(key, hash)?;
+        let last_write = self.write_stamps[stamp_index(hash)].load(Ordering::Acquire);
+        (last_write <= sequence.min(cached_sequence)).then_some(value)
+    }
+
+    /// Caches the value that `key` has in the snapshot at `sequence`.
+    pub(in crate::store) fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
+        self.ring.insert(key, hash, sequence, value);
+    }
+}
+
+impl EntryRing {
+    fn find(&self, key: &[u8], hash: u64) -> Option<(u64, &[u8])> {
+        if self.buckets.is_empty() {
+            return None;
+        }
+        let bucket = &self.buckets[hash as usize % self.buckets.len()];
+        bucket.iter().find_map(|slot| {
+            let entry = self.entry(slot, hash)?;
+            let (sequence, rest) = entry.split_first_chunk()?;
+            let (length, rest) = rest.split_first_chunk()?;
+            let (cached_key, value) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+            (cached_key == key).then_some((u64::from_le_bytes(*sequence), value))
+        })
+    }
+
+    /// Returns the bytes of a slot's entry, or `None` if the slot is empty, has another tag, or its
+    /// entry was overwritten.
+    fn entry(&self, slot: &Slot, hash: u64) -> Option<&[u8]> {
+        if slot.length == 0 || slot.tag != tag_of(hash) || !self.is_intact(slot) {
+            return None;
+        }
+        let offset = (slot.position % self.capacity as u64) as usize;
+        Some(&self.memory[offset..offset + slot.length as usize])
+    }
+
+    fn is_intact(&self, slot: &Slot) -> bool {
+        slot.position + self.capacity as u64 >= self.end
+    }
+
+    fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
+        let length = ENTRY_HEADER_BYTES + key.len() + value.len();
+        if length > self.capacity / ENTRY_SIZE_DIVISOR {
+            return;
+        }
+        if self.buckets.is_empty() {
+            self.memory = vec![0; self.capacity];
+            let buckets = (self.capacity / BYTES_PER_SLOT / WAYS).max(1);
+            self.buckets = vec![Default::default(); buckets];
+        }
+        let mut offset = (self.end % self.capacity as u64) as usize;
+        if offset + length > self.capacity {
+            self.end += (self.capacity - offset) as u64; // an entry never wraps around
+            offset = 0;
+        }
+        let (header, bytes) = self.memory[offset..offset + length].split_at_mut(ENTRY_HEADER_BYTES);
+        header[..8].copy_from_slice(&sequence.to_le_bytes());
+        header[8..].copy_from_slice(&(key.len() as u32).to_le_bytes());
+        bytes[..key.len()].copy_from_slice(key);
+        bytes[key.len()..].copy_from_slice(value);
+        let slot = Slot {
+            position: self.end,
+            length: length as u32,
+            tag: tag_of(hash),
+        };
+        self.end += length as u64;
+        let buckets = self.buckets.len();
+        let bucket = &mut self.buckets[hash as usize % buckets];
+        // Replace the slot with the same tag, which most likely has the same key. Otherwise replace
+        // the oldest slot; an empty slot counts as oldest.
+        let same_tag = bucket.iter().position(|old| old.tag == slot.tag);
+        let oldest = || {
+            (0..WAYS)
+                .min_by_key(|&way| bucket[way].position)
+                .unwrap_or(0)
+        };
+        bucket[same_tag.unwrap_or_else(oldest)] = slot;
+    }
+}
+
+fn tag_of(hash: u64) -> u32 {
+    (hash >> 16) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{RowCache, hash};
+
+    fn find(cache: &RowCache, key: &[u8], sequence: u64) -> Option<Vec<u8>> {
+        let guard = cache.try_lock().expect("the cache is not locked");
+        guard.find(key, hash(key), sequence).map(<[u8]>::to_vec)
+    }
+
+    fn insert(cache: &RowCache, key: &[u8], sequence: u64, value: &[u8]) {
+        let mut guard = cache.try_lock().expect("the cache is not locked");
+        guard.insert(key, hash(key), sequence, value);
+    }
+
+    #[test]
+    fn an_entry_is_served_only_if_no_write_separates_it_from_the_reader() {
+        let cache = RowCache::new(1 << 20, 0);
+        insert(&cache, b"key", 10, b"old");
+        assert_eq!(find(&cache, b"key", 9), Some(b"old".to_vec()));
+        assert_eq!(find(&cache, b"key", 30), Some(b"old".to_vec()));
+        cache.record_writes(&[hash(b"key")], 20);
+        for sequence in [10, 19, 20, 30] {
+            assert_eq!(find(&cache, b"key", sequence), None, "{sequence}");
+        }
+        insert(&cache, b"key", 25, b"new");
+        assert_eq!(find(&cache, b"key", 20), Some(b"new".to_vec()));
+        assert_eq!(find(&cache, b"key", 19), None);
+        insert(&cache, b"key", 19, b"old"); // inserted by a reader with an older snapshot
+        for sequence in [18, 19, 20, 25] {
+            assert_eq!(find(&cache, b"key", sequence), None, "{sequence}");
+        }
+    }
+
+    #[test]
+    fn a_full_cache_evicts_entries_and_never_returns_a_wrong_value() {
+        let cache = RowCache::new(64 * 1024, 0);
+        let value = |index: u32, bytes: usize| vec![index as u8; bytes];
+        let mut found = 0;
+        for index in 0..20_000u32 {
+            let key = index.to_be_bytes();
+            insert(&cache, &key, 1, &value(index, index as usize % 900));
+            assert_eq!(
+                find(&cache, &key, 1),
+                Some(value(index, index as usize % 900))
+            );
+            let other = index / 2;
+            let cached = find(&cache, &other.to_be_bytes(), 1);
+            found += u32::from(cached.is_some());
+            assert!(cached.is_none_or(|cached| cached == value(other, other as usize % 900)));
+        }
+        assert!(found < 20_000 / 10, "{found}");
+        insert(&cache, b"large", 1, &[0; 2048]);
+        assert_eq!(find(&cache, b"large", 1), None);
+    }
+}

@@ -1,0 +1,160 @@
+//! Paged range scans, in ascending or descending order. A scan either reads the current state for
+//! each page, or *pins* a RocksDB snapshot, so that all its pages show the same point in time.
+
+use super::read_snapshot::ReadSnapshot;
+use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
+use crate::command::{ParsedScan, parse_scan};
+use crate::store::apply::users::users_page;
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, USERS_KEY, range_rows};
+use crate::store::encode::{ScanPageHeader, ScanPageWriter};
+use crate::store::{Store, StoreError};
+
+/// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
+const UNPINNED: u64 = 0;
+/// The value of `ScanRequest.snapshot` that pins a new read snapshot.
+const PIN: u64 = 1;
+
+impl Store {
+    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`, without padding. May read from
+    /// disk.
+    ///
+    /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
+    /// snapshot is released after its last page.
+    ///
+    /// Fails with `SnapshotLost` if the snapshot was released or belongs to another group, and with
+    /// `TooManySnapshots` if no more can be pinned. Fails with `WrongShard` if the group does not
+    /// serve the whole range, or has no state on this node.
+    pub fn scan(
+        &self,
+        group: u32,
+        request: &[u8],
+        now_ms: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let scan_request = parse_scan(request)?;
+        let (snapshot, id) = match scan_request.snapshot {
+            UNPINNED => (self.read_snapshot(group).ok_or(StoreError::WrongShard)?, 0),
+            PIN => {
+                let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+                let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
+                (snapshot, id)
+            }
+            id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
+                Some(snapshot) => (snapshot, id),
+                None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
+            },
+        };
+        let page = read_page(&snapshot, &scan_request);
+        let has_more = matches!(page, Ok((_, true)));
+        // Release the snapshot after its last page. Also release it if its first page failed,
+        // because the client never learns the id.
+        if id != 0 && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
+            self.scan_snapshots().lock().release(id);
+        }
+        let (page, has_more) = page?;
+        page.finish(
+            out,
+            ScanPageHeader {
+                revision: snapshot.revision(),
+                has_more,
+                snapshot_id: if has_more { id } else { 0 },
+            },
+        );
+        Ok(())
+    }
+
+    /// Releases a pinned read snapshot. Unknown ids are ignored.
+    pub fn close_scan_snapshot(&self, id: u64) {
+        self.scan_snapshots().lock().release(id);
+    }
+
+    /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
+    pub fn expire_scan_snapshots(&self, now_ms: u64) {
+        self.scan_snapshots().lock().expire(now_ms);
+    }
+}
+
+/// Reads one page. Also returns whether more entries follow.
+fn read_page(
+    snapshot: &ReadSnapshot,
+    scan_request: &ParsedScan<'_>,
+) -> Result<(ScanPageWriter, bool), StoreError> {
+    if scan_request.system && scan_request.first == USERS_KEY {
+        return Ok((users_page(snapshot, scan_request.keys_only)?, false));
+    }
+    let descriptor = snapshot.descriptor();
+    if scan_request.system != descriptor.key_range.system
+        || !descriptor
+            .key_range
+            .covers(scan_request.first, scan_request.end)
+    {
+        return Err(StoreError::WrongShard);
+    }
+    let mut page = ScanPageWriter::default();
+    if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
+        return Ok((page, false));
+    }
+    // Keys that a cross-shard transaction has locked may be out of date here. An unpinned scan
+    // checks for locks only among the keys of this page. A scan that pins a new snapshot checks the
+    // whole range, because all its pages must show one point in time, even if it allows stale
+    // reads.
+    let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
+        UNPINNED
+            if descriptor
+                .txn_locks
+                .blocks_range(first, end, scan_request.required_revision) =>
+        {
+            Err(StoreError::KeyLocked)
+        }
+        PIN if descriptor.txn_locks.blocks_range(
+            scan_request.first,
+            scan_request.end,
+            u64::MAX,
+        ) =>
+        {
+            Err(StoreError::KeyLocked)
+        }
+        _ => Ok(()),
+    };
+    let page_bytes = scan_request
+        .page_bytes
+        .min(SCAN_PAGE_BYTES_MAX)
+        .min(REPLY_BYTES_MAX);
+    let mut entries = snapshot.iterator(range_rows(
+        descriptor.data_keyspace.id(),
+        scan_request.first,
+        scan_request.end,
+    ));
+    if scan_request.reverse {
+        entries.seek_to_last()
+    } else {
+        entries.seek_to_first()
+    }
+    while let Some((key, row)) = entries.item() {
+        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
+            let key = &key[PREFIX_BYTES..];
+            let value = if scan_request.keys_only {
+                &[]
+            } else {
+                stored.bytes
+            };
+            let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
+            if page.count() == scan_request.limit || !fits {
+                match scan_request.reverse {
+                    true => check_unlocked(key, scan_request.end)?,
+                    false => check_unlocked(scan_request.first, key)?,
+                }
+                return Ok((page, true));
+            }
+            page.push(key, stored.revision, value);
+        }
+        if scan_request.reverse {
+            entries.prev()
+        } else {
+            entries.next()
+        }
+    }
+    entries.status()?;
+    check_unlocked(scan_request.first, scan_request.end)?;
+    Ok((page, false))
+}

@@ -1,0 +1,109 @@
+//! The read snapshots that scans keep pinned between pages. Their number and their idle time are
+//! limited.
+
+use std::hash::{DefaultHasher, Hasher};
+
+use rustc_hash::FxHashMap;
+
+use super::read_snapshot::ReadSnapshot;
+use crate::store::StoreError;
+use crate::store::db::options::StoreLimits;
+
+/// Ids fit exactly into a JavaScript number. The values 0 and 1 are reserved in
+/// `ScanRequest.snapshot`.
+const ID_BITS: u32 = 53;
+const ID_FIRST: u64 = 2;
+
+pub(in crate::store) struct ScanSnapshots {
+    pinned: FxHashMap<u64, PinnedSnapshot>,
+    /// Must stay secret: a client that could guess an id could read or close another client's
+    /// snapshot.
+    seed: u64,
+    id_counter: u64,
+    limits: StoreLimits,
+}
+
+struct PinnedSnapshot {
+    snapshot: ReadSnapshot,
+    last_used_ms: u64,
+}
+
+impl ScanSnapshots {
+    pub(in crate::store) fn new(seed: u64, limits: StoreLimits) -> ScanSnapshots {
+        ScanSnapshots {
+            pinned: FxHashMap::default(),
+            seed,
+            id_counter: 0,
+            limits,
+        }
+    }
+
+    pub(in crate::store) fn len(&self) -> usize {
+        self.pinned.len()
+    }
+
+    /// Pins a snapshot and returns its id. At the limit, fails with `TooManySnapshots` rather than
+    /// evicting the snapshot of a running scan.
+    pub(in crate::store) fn pin(
+        &mut self,
+        snapshot: ReadSnapshot,
+        now_ms: u64,
+    ) -> Result<u64, StoreError> {
+        self.expire(now_ms);
+        if self.pinned.len() >= self.limits.read_snapshots_max {
+            return Err(StoreError::TooManySnapshots);
+        }
+        let id = self.generate_id();
+        self.pinned.insert(
+            id,
+            PinnedSnapshot {
+                snapshot,
+                last_used_ms: now_ms,
+            },
+        );
+        Ok(id)
+    }
+
+    /// Returns an unused id that reveals nothing about other ids: a SipHash of the seed and a
+    /// counter.
+    fn generate_id(&mut self) -> u64 {
+        loop {
+            self.id_counter += 1;
+            let mut hasher = DefaultHasher::new();
+            hasher.write_u64(self.seed);
+            hasher.write_u64(self.id_counter);
+            let id = hasher.finish() >> (u64::BITS - ID_BITS);
+            if id >= ID_FIRST && !self.pinned.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+
+    /// Returns the snapshot with this id, and resets its idle time.
+    pub(in crate::store) fn get(
+        &mut self,
+        id: u64,
+        group: u32,
+        now_ms: u64,
+    ) -> Result<ReadSnapshot, StoreError> {
+        self.expire(now_ms);
+        match self.pinned.get_mut(&id) {
+            Some(pinned) if pinned.snapshot.group() == group => {
+                pinned.last_used_ms = pinned.last_used_ms.max(now_ms);
+                Ok(pinned.snapshot.clone())
+            }
+            _ => Err(StoreError::SnapshotLost),
+        }
+    }
+
+    pub(in crate::store) fn release(&mut self, id: u64) {
+        self.pinned.remove(&id);
+    }
+
+    /// Releases the snapshots that have been idle for too long.
+    pub(in crate::store) fn expire(&mut self, now_ms: u64) {
+        let idle_ms = self.limits.read_snapshot_idle_ms;
+        self.pinned
+            .retain(|_, pinned| now_ms.saturating_sub(pinned.last_used_ms) <= idle_ms);
+    }
+}

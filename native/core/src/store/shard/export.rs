@@ -1,0 +1,84 @@
+//! Exports all rows (RocksDB keys and values) of a group, in key order, as the contents of a Raft
+//! snapshot. `replace.rs` installs them on the receiver.
+
+use rocksdb::ReadOptions;
+
+use crate::store::db::keys::{KEYSPACE_ID_BYTES, RowRange};
+use crate::store::read::read_snapshot::ReadSnapshot;
+use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
+
+/// A resumable iterator over a group's rows at one point in time. Like any `ReadSnapshot`, it keeps
+/// the database open and prevents overwritten rows from being reclaimed.
+pub struct Export {
+    snapshot: ReadSnapshot,
+    /// The row ranges that are not exported yet, in reverse order.
+    remaining_ranges: Vec<RowRange>,
+}
+
+impl Store {
+    /// Starts an export of the group's applied state. Executed but unwritten records are not
+    /// included. Returns `None` if the group has no state on this node.
+    pub fn export(&self, group: u32) -> Option<Export> {
+        self.read_snapshot(group).map(Export::new)
+    }
+
+    /// Starts an export of the group's part of a cross-shard snapshot, which is a point-in-time
+    /// view of several shards. Returns `None` if there is no such part.
+    pub fn export_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Option<Export> {
+        self.cross_shard_snapshot_for_group(snapshot_id, group)
+            .map(Export::new)
+    }
+}
+
+impl Export {
+    fn new(snapshot: ReadSnapshot) -> Export {
+        let remaining_ranges = snapshot
+            .descriptor()
+            .row_ranges()
+            .into_iter()
+            .rev()
+            .collect();
+        Export {
+            snapshot,
+            remaining_ranges,
+        }
+    }
+
+    /// Returns the applied position of the exported state.
+    pub fn applied(&self) -> AppliedPosition {
+        self.snapshot.applied()
+    }
+
+    pub fn key_range(&self) -> &KeyRange {
+        &self.snapshot.descriptor().key_range
+    }
+
+    /// Passes rows to `visit` in key order, and pauses when `visit` returns true. Keys are passed
+    /// without their keyspace id, a prefix that is local to this node. The rows cover sessions, the
+    /// change log, data and expiry timers, but not the applied position.
+    ///
+    /// Returns true if the export is complete. Otherwise the next call continues with the next row.
+    pub fn visit_rows(
+        &mut self,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<bool, StoreError> {
+        while let Some((from, end)) = self.remaining_ranges.pop() {
+            let mut options = ReadOptions::default();
+            options.set_snapshot(self.snapshot.rocksdb_snapshot());
+            options.fill_cache(false); // do not evict frequently read blocks
+            options.set_iterate_lower_bound(from);
+            options.set_iterate_upper_bound(end.clone());
+            let mut rows = self.snapshot.database().db.raw_iterator_opt(options);
+            rows.seek_to_first();
+            while let Some((key, value)) = rows.item() {
+                if visit(&key[KEYSPACE_ID_BYTES..], value) {
+                    self.remaining_ranges.push(([key, &[0]].concat(), end));
+                    return Ok(false);
+                }
+                rows.next();
+            }
+            rows.status()?;
+        }
+        Ok(true)
+    }
+}

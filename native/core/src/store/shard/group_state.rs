@@ -1,0 +1,148 @@
+//! The metadata rows of a Raft group in RocksDB: its `GroupState`, and the `Tombstone` that remains
+//! after its replica is removed from this node.
+
+use rocksdb::DB;
+
+use crate::store::db::database::read_metadata_rows;
+use crate::store::db::keys::{parse_state_key, parse_tombstone_key};
+use crate::store::{AppliedPosition, KeyRange, StoreError};
+
+const FORMAT_VERSION: u8 = 2;
+const FIXED_BYTES: usize = 62;
+
+/// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
+/// prefix of RocksDB keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::store) struct GroupState {
+    /// The keyspace of the data and expiry timers. Other groups may share it.
+    pub(in crate::store) data_keyspace: u32,
+    /// The keyspace of client sessions and the other rows that belong to this group alone.
+    pub(in crate::store) session_keyspace: u32,
+    pub(in crate::store) key_range: KeyRange,
+    pub(in crate::store) applied: AppliedPosition,
+}
+
+impl GroupState {
+    /// Encodes the state. Numbers are little-endian.
+    ///
+    /// ```text
+    /// 0             1                   5                      9           10                 12               14
+    /// | version = 2 | data keyspace u32 | session keyspace u32 | system u8 | start length u16 | end length u16 | applied, 48 bytes | start … | end … |
+    /// ```
+    pub(in crate::store) fn encode(&self) -> Vec<u8> {
+        let KeyRange { start, end, system } = &self.key_range;
+        let mut value = vec![FORMAT_VERSION];
+        value.extend_from_slice(&self.data_keyspace.to_le_bytes());
+        value.extend_from_slice(&self.session_keyspace.to_le_bytes());
+        value.push(u8::from(*system));
+        for key in [start, end] {
+            value.extend_from_slice(&(key.len() as u16).to_le_bytes());
+        }
+        value.extend_from_slice(&encode_applied(self.applied));
+        value.extend_from_slice(start);
+        value.extend_from_slice(end);
+        value
+    }
+
+    pub(in crate::store) fn decode(value: &[u8]) -> Result<GroupState, StoreError> {
+        let corrupted = || StoreError::corrupted("a group state row is malformed");
+        let (fixed, keys) = value.split_at_checked(FIXED_BYTES).ok_or_else(corrupted)?;
+        let u32_at = |offset: usize| {
+            u32::from_le_bytes(
+                fixed[offset..offset + 4]
+                    .try_into()
+                    .expect("the slice has 4 bytes"),
+            )
+        };
+        let u16_at =
+            |offset: usize| usize::from(u16::from_le_bytes([fixed[offset], fixed[offset + 1]]));
+        let (start, end) = keys.split_at_checked(u16_at(10)).ok_or_else(corrupted)?;
+        if fixed[0] != FORMAT_VERSION || fixed[9] > 1 || end.len() != u16_at(12) {
+            return Err(corrupted());
+        }
+        Ok(GroupState {
+            data_keyspace: u32_at(1),
+            session_keyspace: u32_at(5),
+            key_range: KeyRange {
+                start: start.to_vec(),
+                end: end.to_vec(),
+                system: fixed[9] == 1,
+            },
+            applied: decode_applied(&fixed[14..]),
+        })
+    }
+}
+
+/// Encodes `| index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |`. Numbers
+/// are little-endian.
+pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 48] {
+    let mut value = [0; 48];
+    let numbers = [applied.index, applied.term, applied.time, applied.revision];
+    for (index, number) in numbers.into_iter().enumerate() {
+        value[index * 8..index * 8 + 8].copy_from_slice(&number.to_le_bytes());
+    }
+    value[32..].copy_from_slice(&applied.cluster_id);
+    value
+}
+
+fn decode_applied(value: &[u8]) -> AppliedPosition {
+    let u64_at = |offset: usize| {
+        u64::from_le_bytes(
+            value[offset..offset + 8]
+                .try_into()
+                .expect("the slice has 8 bytes"),
+        )
+    };
+    AppliedPosition {
+        index: u64_at(0),
+        term: u64_at(8),
+        time: u64_at(16),
+        revision: u64_at(24),
+        cluster_id: value[32..48].try_into().expect("16 bytes"),
+    }
+}
+
+/// Returns the id and state of every group in the store.
+pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupState)>, StoreError> {
+    let rows = read_metadata_rows(db)?.into_iter();
+    let groups =
+        rows.filter_map(|(key, value)| Some((parse_state_key(&key)?, GroupState::decode(&value))));
+    groups.map(|(group, state)| Ok((group, state?))).collect()
+}
+
+/// Records that a group's replicas with ids up to `replica_id` were removed from this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) struct Tombstone {
+    pub(in crate::store) replica_id: u64,
+    /// True until the replica's log and snapshots are deleted.
+    pub(in crate::store) is_in_progress: bool,
+}
+
+impl Tombstone {
+    /// Encodes `| replica id u64 LE | 1 if in progress, u8 |`.
+    pub(in crate::store) fn encode(&self) -> [u8; 9] {
+        let mut value = [u8::from(self.is_in_progress); 9];
+        value[..8].copy_from_slice(&self.replica_id.to_le_bytes());
+        value
+    }
+
+    pub(in crate::store) fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
+        let (replica_id, rest) = value
+            .split_first_chunk::<8>()
+            .filter(|(_, rest)| rest.len() == 1)
+            .ok_or_else(|| StoreError::corrupted("a tombstone row is malformed"))?;
+        Ok(Tombstone {
+            replica_id: u64::from_le_bytes(*replica_id),
+            is_in_progress: rest[0] != 0,
+        })
+    }
+}
+
+pub(in crate::store) fn read_tombstones(db: &DB) -> Result<Vec<(u32, Tombstone)>, StoreError> {
+    let rows = read_metadata_rows(db)?.into_iter();
+    let found = rows
+        .filter_map(|(key, value)| Some((parse_tombstone_key(&key)?, Tombstone::decode(&value))));
+    found
+        .map(|(group, tombstone)| Ok((group, tombstone?)))
+        .collect()
+}

@@ -1,0 +1,81 @@
+//! The point at which a group's Raft log must begin, when its state came from a snapshot or a shard
+//! split rather than from that log. The store saves it atomically with the state, and keeps it
+//! until the WAL, which holds the Raft logs, has recorded it durably.
+//!
+//! ```text
+//! 0             1       9      17     25              33           41
+//! | version = 1 | index | term | time | next revision | conf index | conf … |
+//! ```
+//! Numbers are little-endian. `index`, `term` and `time` (the replicated clock, in ms) are those of
+//! the last entry that the state includes. `conf` is the group's encoded membership configuration,
+//! and `conf_index` is the log index at which it took effect.
+
+use crate::store::AppliedPosition;
+
+const FORMAT_VERSION: u8 = 1;
+const FIXED_BYTES: usize = 41;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogBase {
+    pub index: u64,
+    pub term: u64,
+    pub time: u64,
+    pub next_revision: u64,
+    pub conf_index: u64,
+    pub conf: Vec<u8>,
+}
+
+impl LogBase {
+    /// Returns the base of a log that begins directly after `applied`.
+    pub fn after(applied: &AppliedPosition, (conf_index, conf): (u64, Vec<u8>)) -> LogBase {
+        LogBase {
+            index: applied.index,
+            term: applied.term,
+            time: applied.time,
+            next_revision: applied.revision + 1,
+            conf_index,
+            conf,
+        }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = vec![FORMAT_VERSION];
+        let numbers = [
+            self.index,
+            self.term,
+            self.time,
+            self.next_revision,
+            self.conf_index,
+        ];
+        for number in numbers {
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        out.extend_from_slice(&self.conf);
+        out
+    }
+
+    /// Returns `None` if `bytes` is too short or has an unknown version.
+    pub fn decode(bytes: &[u8]) -> Option<LogBase> {
+        let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
+        let u64_at = |offset: usize| {
+            u64::from_le_bytes(
+                fixed[offset..offset + 8]
+                    .try_into()
+                    .expect("the slice has 8 bytes"),
+            )
+        };
+        (fixed[0] == FORMAT_VERSION).then(|| LogBase {
+            index: u64_at(1),
+            term: u64_at(9),
+            time: u64_at(17),
+            next_revision: u64_at(25),
+            conf_index: u64_at(33),
+            conf: conf.to_vec(),
+        })
+    }
+
+    /// Returns the configuration's index and bytes, or `None` if the group has no configuration.
+    pub fn conf(&self) -> Option<(u64, Vec<u8>)> {
+        (!self.conf.is_empty()).then(|| (self.conf_index, self.conf.clone()))
+    }
+}

@@ -1,0 +1,152 @@
+//! Merges all shards into one Raft group. This runs offline, during a restore from backup or an
+//! unsafe recovery (rebuilding a cluster that has lost its quorum).
+//!
+//! Each shard is first loaded as a separate group, but the client keys of all shards are written
+//! into one keyspace (RocksDB key prefix), so the final step copies nothing.
+//!
+//! Session ids are unique only within a group, so only the sessions of the surviving group are
+//! kept. A client that retries a write from another group's session receives a "session expired"
+//! error. Its write is never treated as new, or as having the wrong secret.
+
+use crate::store::db::keys::{
+    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key,
+    state_key,
+};
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
+
+const BATCH_BYTES: usize = 1024 * 1024;
+
+impl AppliedPosition {
+    /// Returns the field-wise maximum of two positions, so that no index, term or revision of
+    /// either is reused after it.
+    pub fn max_with(self, other: AppliedPosition) -> AppliedPosition {
+        AppliedPosition {
+            index: self.index.max(other.index),
+            term: self.term.max(other.term),
+            time: self.time.max(other.time),
+            revision: self.revision.max(other.revision),
+            cluster_id: self.cluster_id,
+        }
+    }
+}
+
+impl Store {
+    /// Returns the keyspaces into which one shard is loaded. Its client keys go into `merged`, and
+    /// so do its sessions and users if `keeps_sessions` is set.
+    ///
+    /// Rows that previously loaded shards have written in `key_range` are deleted. Those shards are
+    /// stale: they have not applied the split that took these keys from them.
+    pub fn stage_shard_for_merge(
+        &self,
+        merged: &StagedState,
+        key_range: &KeyRange,
+        keeps_sessions: bool,
+    ) -> Result<StagedState, StoreError> {
+        let _writer = self.writer.lock();
+        let session_keyspace = match keeps_sessions {
+            true => merged.session_keyspace.clone(),
+            false => self.published.lock().keyspaces.allocate(),
+        };
+        let data_keyspace = match key_range.system {
+            // System keys describe the placement of the old shards, and are dropped in the merge.
+            true => self.published.lock().keyspaces.allocate(),
+            false => merged.data_keyspace.clone(),
+        };
+        for (from, end) in data_and_timer_rows(data_keyspace.id(), key_range) {
+            if self.database.has_rows(&from, &end)? {
+                self.database.delete_rows(&from, &end)?;
+            }
+        }
+        Ok(StagedState {
+            data_keyspace,
+            session_keyspace,
+        })
+    }
+
+    /// Each shard has its own replicated clock (log time). Shifts the expiry times of the group's
+    /// keys from its clock to `time`, preserving the remaining TTLs. Only keys for which `owns_key`
+    /// is true are changed.
+    fn rebase_expiry_times(
+        &self,
+        group: u32,
+        time: u64,
+        owns_key: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        let shift_ms = time - snapshot.applied().time;
+        let keyspace = snapshot.descriptor().data_keyspace.id();
+        let [.., timers] = snapshot.descriptor().row_ranges();
+        let mut timers = snapshot.iterator(timers);
+        timers.seek_to_first();
+        let mut batch = WriteBatchBuilder::default();
+        while shift_ms > 0 && timers.valid() {
+            batch.clear();
+            while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
+                let key = &key[PREFIX_BYTES..];
+                // The key's timer row is left unchanged. A timer that fires early is rescheduled.
+                if let Some(row) = snapshot
+                    .get(&data_prefix(keyspace), key)?
+                    .filter(|_| owns_key(key))
+                {
+                    let stored = StoredValue::parse(&row)?;
+                    let expires_at = stored.expires_at.saturating_add(shift_ms);
+                    batch.put_value(
+                        &data_prefix(keyspace),
+                        key,
+                        StoredValue {
+                            expires_at,
+                            ..stored
+                        },
+                    );
+                }
+                timers.next();
+            }
+            self.database.write(batch.finish(), false)?;
+        }
+        Ok(timers.status()?)
+    }
+
+    /// Returns the shards ordered by start key, and then by group id, which puts older shards
+    /// first.
+    fn shards_in_order(&self) -> Vec<(u32, KeyRange)> {
+        let with_range = |group| Some((group, self.key_range_and_size(group)?.0));
+        let mut shards: Vec<_> = self.groups().into_iter().filter_map(with_range).collect();
+        shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
+        shards
+    }
+
+    /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
+    /// all other groups. Close the store afterwards.
+    pub fn merge_shards(&self, group: u32, merged: &StagedState) -> Result<(), StoreError> {
+        let groups = self.groups();
+        let applied = groups.iter().map(|group| self.applied(*group));
+        let applied = applied
+            .reduce(AppliedPosition::max_with)
+            .unwrap_or_default();
+        let shards = self.shards_in_order();
+        for (index, (shard, key_range)) in shards.iter().enumerate() {
+            // A stale shard still has transaction locks and expiry timers for keys that a later
+            // split moved to another shard, its descendant.
+            let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
+            let descendants: Vec<_> = descendants
+                .filter(|descendant| key_range.contains(&descendant.start))
+                .collect();
+            let owns_key = |key: &[u8]| {
+                !descendants
+                    .iter()
+                    .any(|descendant| descendant.contains_client_key(key))
+            };
+            self.resolve_txn_locks_offline(*shard, owns_key)?;
+            self.rebase_expiry_times(*shard, applied.time, owns_key)?;
+        }
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        for other in groups.into_iter().filter(|other| *other != group) {
+            batch.delete(&METADATA_PREFIX, &state_key(other));
+            batch.delete(&METADATA_PREFIX, &log_base_key(other));
+        }
+        self.database.write(batch.finish(), false)?;
+        self.install_state(group, merged, KeyRange::default(), applied, &[])
+    }
+}

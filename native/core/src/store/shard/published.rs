@@ -1,0 +1,144 @@
+//! The state of all Raft groups as readers see it: each group's key range and how far it has
+//! applied its log. It is updated after each write to RocksDB (see `writer.rs`), and its mutex is
+//! held only briefly. A group *has state* on this node once it has applied an entry or installed a
+//! snapshot.
+
+use std::sync::Arc;
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::descriptor::RangeDescriptor;
+use super::group_state::Tombstone;
+use super::split::{SplitChild, SplitOff};
+use crate::store::apply::writer::ClosedBatch;
+use crate::store::db::keys::RowRange;
+use crate::store::db::keyspace::{Garbage, Keyspace, Keyspaces};
+use crate::store::{AppliedPosition, KeyRange};
+
+#[derive(Default)]
+pub(in crate::store) struct PublishedState {
+    /// The groups that have state, or are about to execute their first log entry.
+    pub(in crate::store) groups: FxHashMap<u32, GroupProgress>,
+    pub(in crate::store) tombstones: FxHashMap<u32, Tombstone>,
+    /// The groups created by splits that `Store::take_split_children` has not returned yet.
+    pub(in crate::store) split_children: Vec<SplitChild>,
+    /// The groups whose applied index may be ahead of their flushed index, which is the index that
+    /// would survive a crash.
+    pub(in crate::store) unflushed: FxHashSet<u32>,
+    pub(in crate::store) keyspaces: Keyspaces,
+    pub(in crate::store) pending_write: Option<PendingWrite>,
+}
+
+/// The RocksDB write in progress. It is visible to snapshots with a sequence number of at least
+/// `visible_from`.
+pub(in crate::store) struct PendingWrite {
+    pub(in crate::store) visible_from: u64,
+    /// The state of each affected group after the write.
+    pub(in crate::store) groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
+}
+
+impl PendingWrite {
+    pub(in crate::store) fn state_of(
+        &self,
+        group: u32,
+    ) -> Option<(Arc<RangeDescriptor>, AppliedPosition)> {
+        let mut groups = self.groups.iter();
+        let found = groups.find(|(id, ..)| *id == group);
+        found.map(|(_, descriptor, applied)| (descriptor.clone(), *applied))
+    }
+}
+
+#[derive(Clone, Default)]
+pub(in crate::store) struct GroupProgress {
+    pub(in crate::store) descriptor: Arc<RangeDescriptor>,
+    pub(in crate::store) applied: AppliedPosition,
+    pub(in crate::store) flushed_index: u64,
+}
+
+impl PublishedState {
+    /// Registers a group without state, before its first log entry is executed.
+    pub(in crate::store) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
+        let keyspace = self.keyspaces.allocate();
+        let descriptor = Arc::new(RangeDescriptor::new(
+            keyspace.clone(),
+            keyspace,
+            KeyRange::default(),
+        ));
+        let progress = GroupProgress {
+            descriptor: descriptor.clone(),
+            ..GroupProgress::default()
+        };
+        self.groups.insert(group, progress);
+        descriptor
+    }
+
+    /// Returns `None` if the group has no state on this node.
+    pub(in crate::store) fn progress(&self, group: u32) -> Option<&GroupProgress> {
+        let progress = self.groups.get(&group);
+        progress.filter(|progress| progress.applied.index > 0)
+    }
+
+    pub(in crate::store) fn applied(&self, group: u32) -> AppliedPosition {
+        let progress = self.groups.get(&group);
+        progress.map_or(AppliedPosition::default(), |progress| progress.applied)
+    }
+
+    /// Publishes the effects of a group's log entries after they have been written to RocksDB.
+    pub(in crate::store) fn on_batch_written(&mut self, closed: ClosedBatch) {
+        let ClosedBatch {
+            group,
+            applied,
+            descriptor,
+            split_off,
+            ..
+        } = closed;
+        let progress = self.groups.entry(group).or_default();
+        (progress.descriptor, progress.applied) = (descriptor, applied);
+        self.unflushed.insert(group);
+        match split_off {
+            None => {}
+            Some(SplitOff::Discarded(keyspace, ranges)) => {
+                for rows in ranges {
+                    self.discard_rows(&keyspace, rows, false);
+                }
+            }
+            Some(SplitOff::NewGroup(descriptor, child)) => {
+                let progress = GroupProgress {
+                    descriptor,
+                    applied,
+                    flushed_index: 0,
+                };
+                self.groups.insert(child.group, progress);
+                self.unflushed.insert(child.group);
+                self.split_children.push(child);
+            }
+        }
+    }
+
+    /// Schedules the deletion of rows that a group no longer owns. If no other group uses their
+    /// keyspace (key prefix), the whole keyspace is deleted. `is_durable` is true if the write that
+    /// made the rows obsolete is flushed.
+    pub(in crate::store) fn discard_rows(
+        &mut self,
+        keyspace: &Keyspace,
+        rows: RowRange,
+        is_durable: bool,
+    ) {
+        let mut groups = self.groups.values();
+        let is_shared = groups.any(|progress| progress.descriptor.uses_keyspace(keyspace));
+        self.keyspaces.add_garbage(Garbage {
+            keyspace: keyspace.clone(),
+            rows: is_shared.then_some(rows),
+            is_durable,
+        });
+    }
+
+    /// Schedules the deletion of all rows of a removed or replaced group. The removal or
+    /// replacement must be flushed.
+    pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
+        let [sessions, data, timers] = descriptor.row_ranges();
+        self.discard_rows(&descriptor.session_keyspace, sessions, true);
+        self.discard_rows(&descriptor.data_keyspace, data, true);
+        self.discard_rows(&descriptor.data_keyspace, timers, true);
+    }
+}

@@ -1,0 +1,217 @@
+//! Replaces the whole state of a group, which is how a Raft snapshot is installed.
+//!
+//! SAFETY: a mixture of the two states is never visible.
+//! Claim:   reads, execution and a reopened store see either the old state or the new one.
+//! Why:     the new state is written into a fresh keyspace that has no readers. Then a single
+//!          metadata row switches the group's keyspace and applied position. RocksDB flushes
+//!          memtables in order, so a crash leaves either the old row, or the new row with all of
+//!          the new state. Existing readers continue in the old keyspace, which is kept until they
+//!          finish.
+//! Assumes: the group's records are not executed or written during the switch
+//!          (`ApplyQueue::exclude`).
+//! Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
+//!          steps.
+
+use std::sync::atomic::Ordering;
+
+use super::descriptor::RangeDescriptor;
+use super::published::GroupProgress;
+use super::split::put_group_state;
+use crate::store::apply::apply_state::ApplyState;
+use crate::store::apply::writer::ClosedBatch;
+use crate::store::db::database::read_metadata_rows;
+use crate::store::db::keys::{
+    METADATA_PREFIX, is_valid_row, locate_exported_row, log_base_key, parse_log_base_key,
+};
+use crate::store::db::keyspace::{Garbage, Keyspace};
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::txn::TxnLocks;
+use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
+
+/// A replacement state that is still being written, identified by its keyspaces. A keyspace is a
+/// numeric prefix of RocksDB keys.
+#[derive(Clone)]
+pub struct StagedState {
+    pub(in crate::store) data_keyspace: Keyspace,
+    pub(in crate::store) session_keyspace: Keyspace,
+}
+
+impl Store {
+    /// Creates an empty staged state. Pass it to `install_state` or `discard_staged_state`. After a
+    /// crash, its rows are deleted when the store is reopened.
+    pub fn create_staged_state(&self) -> StagedState {
+        let keyspace = self.published.lock().keyspaces.allocate();
+        StagedState {
+            data_keyspace: keyspace.clone(),
+            session_keyspace: keyspace,
+        }
+    }
+
+    /// Adds rows that have passed `is_valid_row`. After an error, call this again with the same
+    /// rows.
+    pub fn add_rows<'r>(
+        &self,
+        staged: &StagedState,
+        rows: &mut dyn Iterator<Item = (&'r [u8], &'r [u8])>,
+    ) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        let (data_keyspace, session_keyspace) =
+            (staged.data_keyspace.id(), staged.session_keyspace.id());
+        for (key, value) in rows {
+            let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
+            batch.put(&prefix, suffix, value, &[]);
+        }
+        self.bytes_since_flush
+            .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        self.database.write(batch.finish(), false)
+    }
+
+    /// Schedules the deletion of a staged state that will not be installed.
+    pub fn discard_staged_state(&self, staged: StagedState) {
+        self.published.lock().keyspaces.add_garbage(Garbage {
+            keyspace: staged.data_keyspace,
+            rows: None,
+            is_durable: true,
+        });
+    }
+
+    /// Durably makes the staged rows the state of `group`, with the given key range and applied
+    /// position. Discards the effects of log entries that the group has executed but not yet
+    /// written. `log_base` is an encoded `LogBase`, the point at which the group's Raft log must
+    /// now begin. It is stored until `delete_log_base`.
+    ///
+    /// After an error, call this again, because the old state may already be lost.
+    pub fn install_state(
+        &self,
+        group: u32,
+        staged: &StagedState,
+        key_range: KeyRange,
+        applied: AppliedPosition,
+        log_base: &[u8],
+    ) -> Result<(), StoreError> {
+        let writer = &mut *self.writer.lock();
+        // A pending write (a closed apply batch) may contain a split that creates this group, or a
+        // split of this group. Write it first.
+        let must_write_first =
+            |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
+        if writer.closed_batches.iter().any(must_write_first) {
+            self.write_closed(writer, false)?;
+        }
+        let StagedState {
+            data_keyspace,
+            session_keyspace,
+        } = staged.clone();
+        let txn_locks = TxnLocks::load(&self.database, session_keyspace.id())?;
+        let descriptor = RangeDescriptor::new(data_keyspace, session_keyspace, key_range)
+            .with_txn_locks(txn_locks);
+        self.write_state(group, &descriptor, applied, log_base)?;
+        let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
+        writer.closed_batches.clear();
+        self.apply_states.insert(group, apply_state);
+        let mut published = self.published.lock();
+        published
+            .split_children
+            .retain(|child| child.group != group);
+        let progress = GroupProgress {
+            descriptor,
+            applied,
+            flushed_index: applied.index,
+        };
+        if let Some(replaced) = published.groups.insert(group, progress) {
+            published.discard_group_rows(&replaced.descriptor);
+        }
+        Ok(())
+    }
+
+    /// Durably overwrites the group's stored applied position, and stores `log_base` as
+    /// `install_state` does. The state in memory is not updated, so close the store afterwards.
+    pub fn override_applied_position(
+        &self,
+        group: u32,
+        applied: AppliedPosition,
+        log_base: &[u8],
+    ) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let state = self.published.lock().progress(group).cloned();
+        let GroupProgress { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
+        self.write_state(group, &descriptor, applied, log_base)
+    }
+
+    fn write_state(
+        &self,
+        group: u32,
+        descriptor: &RangeDescriptor,
+        applied: AppliedPosition,
+        log_base: &[u8],
+    ) -> Result<(), StoreError> {
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        put_group_state(&mut batch, group, descriptor, applied);
+        batch.put(&METADATA_PREFIX, &log_base_key(group), log_base, &[]);
+        self.database.write(batch.finish(), false)?;
+        self.flush_memtables()?;
+        self.reload_flushed_indexes() // the flush also persisted all other groups
+    }
+
+    /// Returns each stored `LogBase`, encoded, with its group. After a crash, the group's Raft log
+    /// may not have been reset to it yet.
+    pub fn pending_log_bases(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
+        let rows = read_metadata_rows(&self.database.db)?.into_iter();
+        Ok(rows
+            .filter_map(|(key, value)| Some((parse_log_base_key(&key)?, value)))
+            .collect())
+    }
+
+    /// Deletes a log base once the group's Raft log has been durably reset to it. The deletion is
+    /// not flushed, because handling a log base twice is harmless.
+    pub fn delete_log_base(&self, group: u32) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        batch.delete(&METADATA_PREFIX, &log_base_key(group));
+        self.database.write(batch.finish(), false)
+    }
+
+    /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are
+    /// none.
+    pub fn collect_garbage(&self) -> Result<(), StoreError> {
+        let mut wants_flush = false;
+        loop {
+            let next = self.published.lock().keyspaces.take_deletable_garbage();
+            let Some(garbage) = next else { break };
+            match self.delete_garbage(&garbage) {
+                Ok(is_large) => wants_flush |= is_large,
+                Err(error) => {
+                    self.published.lock().keyspaces.add_garbage(garbage);
+                    return Err(error);
+                }
+            }
+        }
+        if wants_flush {
+            self.flush_memtables()?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a flush is needed to reclaim the disk space.
+    fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
+        let _writer = self.writer.lock();
+        if let Some((from, end)) = &garbage.rows {
+            return self.database.delete_rows(from, end);
+        }
+        // Deleting files takes effect immediately. Flush first, so that a crash cannot restore a
+        // group state that refers to them.
+        if !garbage.is_durable {
+            self.flush_memtables()?;
+        }
+        self.database.delete_keyspace(garbage.keyspace.id())
+    }
+
+    /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
+    /// `key` excludes the keyspace id.
+    pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+        is_valid_row(key, value)
+    }
+}

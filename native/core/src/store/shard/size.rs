@@ -1,0 +1,62 @@
+//! Measures the live data of a shard incrementally, to decide whether and where to split it.
+//! RocksDB's own estimate is not used because it also counts deleted, overwritten and expired rows.
+
+use rocksdb::ReadOptions;
+
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, range_rows};
+use crate::store::{Store, StoreError};
+
+/// The limits of one call, which takes a few milliseconds on a read thread.
+const ROWS_MAX: usize = 16 * 1024;
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+
+impl Store {
+    /// Scans the group's keys from `first` until it has seen `target_bytes` of live keys and
+    /// values, or reaches a limit. May read from disk.
+    ///
+    /// Appends the number of live bytes, as a little-endian u32, and then the last key scanned.
+    /// Appends nothing if there are no keys.
+    pub fn measure_live_bytes(
+        &self,
+        group: u32,
+        first: &[u8],
+        target_bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        let descriptor = snapshot.descriptor();
+        if !descriptor.key_range.contains(first) {
+            return Ok(());
+        }
+        let (from, end) = range_rows(
+            descriptor.data_keyspace.id(),
+            first,
+            &descriptor.key_range.end,
+        );
+        let mut options = ReadOptions::default();
+        options.set_snapshot(snapshot.rocksdb_snapshot());
+        options.set_iterate_upper_bound(end);
+        options.fill_cache(false);
+        let mut rows = snapshot.database().db.raw_iterator_opt(options);
+        rows.seek(from);
+        let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
+        for _ in 0..ROWS_MAX {
+            let Some((key, row)) = rows.item() else { break };
+            key[PREFIX_BYTES..].clone_into(&mut last_key);
+            if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
+                live_bytes += last_key.len() + stored.bytes.len();
+            }
+            scanned_bytes += key.len() + row.len();
+            if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
+                break;
+            }
+            rows.next();
+        }
+        rows.status()?;
+        if scanned_bytes > 0 {
+            out.extend_from_slice(&(live_bytes as u32).to_le_bytes());
+            out.extend_from_slice(&last_key);
+        }
+        Ok(())
+    }
+}

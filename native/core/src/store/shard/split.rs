@@ -1,0 +1,167 @@
+//! Shard splits. The parent group hands some or all of its keys to a new child group. The rows stay
+//! under the same RocksDB key prefix (keyspace), so nothing is copied. A split passes through three
+//! steps:
+//!
+//! ```text
+//! execute   the split record (log entry) ends the apply batch, the group's unwritten effects
+//! write     one RocksDB write holds the apply batch, both `GroupState`s and the child's `LogBase`
+//! publish   the child becomes readable, and `take_split_children` reports it
+//! ```
+//! SAFETY: every key belongs to exactly one group at all times.
+//! Claim:   a crash leaves either the unsplit parent or both halves, and the effect of the record
+//!          depends only on the log.
+//! Why:     both group states are in one write batch. The split is validated against the key range
+//!          that the preceding records produced. Only the creation of the child's replica depends
+//!          on this node, which may already have received the child by snapshot, or have removed
+//!          it. The parent gives up the keys in either case.
+//! Assumes: no record after a split is executed until the split is written (`Busy`). Group states
+//!          are created and deleted only under the `writer` lock, and only after any pending write
+//!          that could create the same group has finished (`write_closed`).
+//! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
+//!          file operation.
+
+use std::sync::Arc;
+
+use super::descriptor::RangeDescriptor;
+use super::group_state::GroupState;
+use super::log_base::LogBase;
+use super::published::PublishedState;
+use crate::command::Split;
+use crate::store::apply::executor::Executor;
+use crate::store::db::keys::{
+    METADATA_PREFIX, RowRange, data_and_timer_rows, log_base_key, state_key,
+};
+use crate::store::db::keyspace::Keyspace;
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::txn::TxnLocks;
+use crate::store::watch::change_log::change;
+use crate::store::{AppliedPosition, KeyRange};
+
+/// A group that a split created on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SplitChild {
+    pub group: u32,
+    pub parent: u32,
+    /// The position of the split record. The child's log begins after it.
+    pub applied: AppliedPosition,
+    /// The child's initial `ConfState`, encoded.
+    pub conf: Vec<u8>,
+}
+
+/// The effects of a split.
+pub(in crate::store) struct SplitResult {
+    /// The parent's descriptor after the split.
+    pub(in crate::store) parent: Arc<RangeDescriptor>,
+    pub(in crate::store) split_off: SplitOff,
+}
+
+/// The destination of the keys that the parent gives up.
+pub(in crate::store) enum SplitOff {
+    /// The keys form a new group on this node.
+    NewGroup(Arc<RangeDescriptor>, SplitChild),
+    /// This node already has, or once had, a replica of the child. The parent's copy of the rows is
+    /// deleted.
+    Discarded(Keyspace, [RowRange; 2]),
+}
+
+impl Executor<'_> {
+    /// Executes a split record. An invalid split is ignored, and is not an error.
+    pub(in crate::store) fn split(&mut self, payload: &[u8]) {
+        let (group, key_range) = (self.context.group, &self.context.descriptor.key_range);
+        let split = Split::decode(payload);
+        let split =
+            split.filter(|split| split.group != group && key_range.split(&split.key).is_some());
+        if let Some(split) = &split {
+            self.emit_event(change::SPLIT, split.group.into(), &split.key, &[]);
+        }
+        self.open_batch.split = split;
+    }
+}
+
+impl PublishedState {
+    /// Computes the descriptors that result from a validated split of `parent`.
+    pub(in crate::store) fn plan_split(
+        &mut self,
+        parent: u32,
+        descriptor: &RangeDescriptor,
+        applied: AppliedPosition,
+        split: Split,
+    ) -> SplitResult {
+        let (parent_range, child_side) = descriptor
+            .key_range
+            .split(&split.key)
+            .expect("the split was validated during execution");
+        let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
+        let data_keyspace = match parent_range.has_all_keys() {
+            // The first split: the child takes over all client keys with their keyspace, and the
+            // parent keeps only system keys.
+            true => self.keyspaces.allocate(),
+            false => descriptor.data_keyspace.clone(),
+        };
+        let child_exists_or_existed =
+            self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
+        let child_side = if child_exists_or_existed {
+            let rows = data_and_timer_rows(descriptor.data_keyspace.id(), &child_side);
+            SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
+        } else {
+            let session_keyspace = self.keyspaces.allocate();
+            let child = SplitChild {
+                group: split.group,
+                parent,
+                applied,
+                conf: split.conf,
+            };
+            SplitOff::NewGroup(
+                RangeDescriptor::new(
+                    descriptor.data_keyspace.clone(),
+                    session_keyspace,
+                    child_side,
+                )
+                .with_txn_locks(child_locks),
+                child,
+            )
+        };
+        SplitResult {
+            parent: RangeDescriptor::new(
+                data_keyspace,
+                descriptor.session_keyspace.clone(),
+                parent_range,
+            )
+            .with_txn_locks(parent_locks),
+            split_off: child_side,
+        }
+    }
+}
+
+/// Adds the row with a group's `GroupState` to `batch`.
+pub(in crate::store) fn put_group_state(
+    batch: &mut WriteBatchBuilder,
+    group: u32,
+    descriptor: &RangeDescriptor,
+    applied: AppliedPosition,
+) {
+    let state = GroupState {
+        data_keyspace: descriptor.data_keyspace.id(),
+        session_keyspace: descriptor.session_keyspace.id(),
+        key_range: KeyRange::clone(&descriptor.key_range),
+        applied,
+    };
+    batch.put(&METADATA_PREFIX, &state_key(group), &state.encode(), &[]);
+}
+
+/// Adds a split child's group state, transaction locks and log base to `batch`.
+pub(in crate::store) fn put_split_child(
+    batch: &mut WriteBatchBuilder,
+    descriptor: &RangeDescriptor,
+    child: &SplitChild,
+) {
+    put_group_state(batch, child.group, descriptor, child.applied);
+    descriptor.txn_locks.write_diff(
+        &TxnLocks::default(),
+        descriptor.session_keyspace.id(),
+        batch,
+    );
+    let conf = (child.applied.index, child.conf.clone());
+    let log_base = LogBase::after(&child.applied, conf).encode();
+    batch.put(&METADATA_PREFIX, &log_base_key(child.group), &log_base, &[]);
+}

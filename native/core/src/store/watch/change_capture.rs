@@ -1,0 +1,85 @@
+//! Copies the effects of executed commands into the group's change log, the stream from which
+//! watches are served (see `change_log.rs`).
+
+use super::change_log::{Change, change};
+use crate::command::limits::CHANGE_LOG_BYTES_MAX;
+use crate::store::StoreError;
+use crate::store::apply::executor::Executor;
+
+/// If the changes of one record (log entry) exceed this size, the change log stops recording. Even
+/// a small record can do this, because every append logs the whole value.
+const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
+/// The most bytes per record that are copied into the change log while executing on a thread that
+/// must not block (`ApplyMode::no_slowdown`).
+const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+impl Executor<'_> {
+    /// Logs the writes of a finished command, which begin at overlay position `first_write`.
+    #[inline]
+    pub(in crate::store) fn capture_writes(
+        &mut self,
+        first_write: usize,
+    ) -> Result<(), StoreError> {
+        if !self.open_batch.change_log.is_recording() || self.context.descriptor.key_range.system {
+            return Ok(());
+        }
+        let (overlay, change_log) = (&self.open_batch.overlay, &mut self.open_batch.change_log);
+        for write in &overlay.writes()[first_write..] {
+            let (kind, value) = match overlay.value_bytes(write.value) {
+                None => (change::DELETE, &[][..]),
+                Some(_) if write.is_touch => (change::TOUCH, &[][..]),
+                Some(value) => (change::PUT, value),
+            };
+            let change = Change {
+                kind,
+                cause: write.cause,
+                revision: write.revision,
+                key: overlay.key(write),
+                value,
+            };
+            self.change_log_bytes += change.encoded_len();
+            if self.context.mode.no_slowdown && self.change_log_bytes > INLINE_BYTES_MAX {
+                return Err(StoreError::Busy);
+            }
+            match self.change_log_bytes <= RECORD_BYTES_MAX {
+                true => change_log.push(change, self.time),
+                false => change_log.stop_recording(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs an event that is not a write. Rolling back a command does not remove the event, so call
+    /// this only once the command is certain to succeed.
+    pub(in crate::store) fn emit_event(
+        &mut self,
+        kind: u8,
+        revision: u64,
+        key: &[u8],
+        value: &[u8],
+    ) {
+        let change = Change {
+            kind,
+            cause: 0,
+            revision,
+            key,
+            value,
+        };
+        self.open_batch.change_log.push(change, self.time);
+    }
+
+    /// Keeps the change log recording for another retention period, and adds a command result that
+    /// tells the client where to start watching. The result's revision field holds the end position
+    /// of the change log. Its value holds the group id, the cluster id and the end of the key
+    /// range.
+    pub(in crate::store) fn return_change_log_position(&mut self) {
+        let position = self.open_batch.change_log.extend_recording(self.time);
+        let (group, end) = (
+            self.context.group.to_le_bytes(),
+            &self.context.descriptor.key_range.end,
+        );
+        let shard_info = [&group[..], &self.open_batch.applied.cluster_id, end].concat();
+        self.result_builder
+            .push_entry(Some((position, &shard_info)));
+    }
+}

@@ -1,0 +1,303 @@
+//! The change log of a group, from which watches are served. It is one byte stream, stored in
+//! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
+//! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
+//! separate *head* row holds the stream's bounds. All times are log time, the replicated clock that
+//! each Raft entry carries.
+//!
+//! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
+//! watchers pays nothing.
+//!
+//! SAFETY: a watcher never misses a change silently.
+//! Claim:   if a position is at or above `floor`, the log between it and `end` holds every change
+//!          since the position was issued.
+//! Why:     positions come from `extend_recording`, or from reading forward from such a position.
+//!          The first change that is not recorded moves `floor` past all of them.
+//! Assumes: the pages and the head are written in the same write batch as the changes themselves.
+//! Tested:  tests/store/change_log.rs
+
+use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
+use crate::generated::command::eraft::command::ChangeHeader;
+use crate::store::StoreError;
+use crate::store::db::database::Database;
+use crate::store::db::keys::{
+    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
+    session_prefix,
+};
+use crate::store::db::write_batch::WriteBatchBuilder;
+
+pub(in crate::store) const PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
+pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>();
+
+/// The values of `ChangeHeader.kind`.
+pub(in crate::store) mod change {
+    pub const PUT: u8 = 1;
+    pub const DELETE: u8 = 2;
+    pub const SPLIT: u8 = 3;
+    pub const TOUCH: u8 = 4;
+    pub const LOCK_AVAILABLE: u8 = 5;
+    pub const MESSAGE: u8 = 6;
+}
+
+/// The values of `ChangeHeader.cause`. Zero is an ordinary write, and higher values identify Redis
+/// commands.
+pub(in crate::store) mod cause {
+    pub const EXPIRED: u8 = 1;
+}
+
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Change<'c> {
+    pub(in crate::store) kind: u8,
+    pub(in crate::store) cause: u8,
+    pub(in crate::store) revision: u64,
+    pub(in crate::store) key: &'c [u8],
+    pub(in crate::store) value: &'c [u8],
+}
+
+impl Change<'_> {
+    pub(in crate::store) fn encoded_len(&self) -> usize {
+        CHANGE_HEADER_BYTES + self.key.len() + self.value.len()
+    }
+
+    pub(in crate::store) fn encode(&self, position: u64, out: &mut Vec<u8>) {
+        let (key, value) = (self.key.len() as u16, self.value.len() as u32);
+        let header = ChangeHeader::new(self.kind, self.cause, key, value, self.revision, position);
+        out.extend_from_slice(&header.0);
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(self.value);
+    }
+}
+
+/// The bounds and retention state of a change log. Stored as five little-endian u64 values, in
+/// field order.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::store) struct ChangeLogHead {
+    /// The oldest position that is still readable.
+    pub(in crate::store) floor: u64,
+    pub(in crate::store) end: u64,
+    /// The log time until which changes are recorded. Zero if recording is off.
+    record_until: u64,
+    /// The value of `end` at the log time `next_floor_time`. It becomes `floor` one retention
+    /// period later.
+    next_floor: u64,
+    next_floor_time: u64,
+}
+
+impl ChangeLogHead {
+    /// Decodes the head row. `row` is `None` if the group has never been watched.
+    pub(in crate::store) fn decode(row: Option<&[u8]>) -> Result<ChangeLogHead, StoreError> {
+        let row = row.unwrap_or(&[0; CHANGE_LOG_HEAD_BYTES]);
+        let numbers = <[[u8; 8]; 5]>::try_from(row.as_chunks().0).ok();
+        match numbers.map(|numbers| numbers.map(u64::from_le_bytes)) {
+            Some([floor, end, record_until, next_floor, next_floor_time])
+                if floor.max(next_floor) <= end =>
+            {
+                Ok(ChangeLogHead {
+                    floor,
+                    end,
+                    record_until,
+                    next_floor,
+                    next_floor_time,
+                })
+            }
+            _ => Err(StoreError::corrupted(
+                "the head row of the change log is malformed",
+            )),
+        }
+    }
+
+    fn encode(&self) -> [[u8; 8]; 5] {
+        [
+            self.floor,
+            self.end,
+            self.record_until,
+            self.next_floor,
+            self.next_floor_time,
+        ]
+        .map(u64::to_le_bytes)
+    }
+}
+
+/// Parses a stored page. The row begins with a little-endian u16: the offset of the first change
+/// that begins in this page, or 65535 if none does. The page's part of the stream follows. `end` is
+/// the end position of the log.
+///
+/// Returns the position of that first change, and the page's bytes.
+pub(in crate::store) fn parse_page(
+    page_number: u64,
+    row: Option<&[u8]>,
+    end: u64,
+) -> Result<(Option<u64>, &[u8]), StoreError> {
+    let page_start = page_number * PAGE_BYTES;
+    match row.and_then(|row| row.split_first_chunk()) {
+        Some((&start, bytes)) if bytes.len() as u64 == PAGE_BYTES.min(end - page_start) => {
+            let start = u64::from(u16::from_le_bytes(start));
+            Ok(((start < PAGE_BYTES).then_some(page_start + start), bytes))
+        }
+        _ => Err(StoreError::corrupted(
+            "a page of the change log is missing or has the wrong length",
+        )),
+    }
+}
+
+/// The in-memory tail of a change log. It includes the changes of the open apply batch, which are
+/// executed but not yet written to RocksDB.
+#[derive(Default)]
+pub(in crate::store) struct ChangeLog {
+    head: ChangeLogHead,
+    /// The head as of the last closed apply batch.
+    closed_head: ChangeLogHead,
+    /// The bytes from the start of the page that contains `closed_head.end`.
+    tail: Vec<u8>,
+    /// For each page of `tail` in which a change begins, the position of the first such change.
+    first_change_positions: Vec<u64>,
+}
+
+impl ChangeLog {
+    pub(in crate::store) fn load(
+        database: &Database,
+        session_keyspace: u32,
+    ) -> Result<ChangeLog, StoreError> {
+        let get = |key: &[u8]| {
+            database.get(
+                &[&session_prefix(session_keyspace)[..], key].concat(),
+                &database.disk_options,
+            )
+        };
+        let head = ChangeLogHead::decode(get(&[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
+        let page_number = head.end / PAGE_BYTES;
+        let row = get(&change_log_page_key(page_number))?;
+        let (start, tail) = match head.end % PAGE_BYTES {
+            0 => (None, &[][..]),
+            _ => parse_page(page_number, row.as_deref(), head.end)?,
+        };
+        Ok(ChangeLog {
+            head,
+            closed_head: head,
+            tail: tail.to_vec(),
+            first_change_positions: start.into_iter().collect(),
+        })
+    }
+
+    /// Returns an empty change log for the new group that a split creates. It records for as long
+    /// as this one does.
+    pub(in crate::store) fn for_split_child(&self) -> ChangeLog {
+        let mut child = ChangeLog::default();
+        child.head.record_until = self.head.record_until;
+        child
+    }
+
+    pub(in crate::store) fn head(&self) -> ChangeLogHead {
+        self.head
+    }
+
+    /// Returns the size of the changes in the open apply batch.
+    pub(in crate::store) fn pending_bytes(&self) -> usize {
+        (self.head.end - self.closed_head.end) as usize
+    }
+
+    #[inline]
+    pub(in crate::store) fn is_recording(&self) -> bool {
+        self.head.record_until != 0
+    }
+
+    /// Records changes for one retention period after `time`. Returns the position of the next
+    /// change.
+    pub(in crate::store) fn extend_recording(&mut self, time: u64) -> u64 {
+        self.head.record_until = time + CHANGE_LOG_RETENTION_MS as u64;
+        self.head.end
+    }
+
+    /// Advances `floor` past old changes. A change is retained for between one and two retention
+    /// periods.
+    pub(in crate::store) fn discard_old(&mut self, time: u64) {
+        let head = &mut self.head;
+        if head.floor < head.end
+            && time.saturating_sub(head.next_floor_time) >= CHANGE_LOG_RETENTION_MS as u64
+        {
+            head.floor = head.floor.max(head.next_floor);
+            (head.next_floor, head.next_floor_time) = (head.end, time);
+        }
+    }
+
+    pub(in crate::store) fn push(&mut self, change: Change<'_>, time: u64) {
+        if time >= self.head.record_until {
+            return self.stop_recording();
+        }
+        let head = &mut self.head;
+        if self
+            .first_change_positions
+            .last()
+            .is_none_or(|last| last / PAGE_BYTES < head.end / PAGE_BYTES)
+        {
+            self.first_change_positions.push(head.end);
+        }
+        change.encode(head.end, &mut self.tail);
+        head.end += change.encoded_len() as u64;
+        head.floor = head
+            .floor
+            .max(head.end.saturating_sub(CHANGE_LOG_BYTES_MAX as u64));
+    }
+
+    /// Called when a change is not recorded. Turns recording off, and invalidates all positions
+    /// issued so far.
+    pub(in crate::store) fn stop_recording(&mut self) {
+        if self.is_recording() {
+            // Skip to the next page boundary, so that `floor` is above every issued position.
+            let end = (self.head.end + 1).next_multiple_of(PAGE_BYTES);
+            self.tail
+                .resize(self.tail.len() + (end - self.head.end) as usize, 0);
+            (self.head.floor, self.head.end, self.head.record_until) = (end, end, 0);
+        }
+    }
+
+    pub(in crate::store) fn undo(&mut self, old_head: ChangeLogHead) {
+        self.tail
+            .truncate(self.tail.len() - (self.head.end - old_head.end) as usize);
+        self.first_change_positions
+            .retain(|start| *start < old_head.end);
+        self.head = old_head;
+    }
+
+    /// Adds the changed head and pages to `batch`, and deletes obsolete pages. Afterwards exactly
+    /// the pages from `floor` to `end` are stored, regardless of apply batch boundaries.
+    pub(in crate::store) fn close(
+        &mut self,
+        session_keyspace: u32,
+        write_batch: &mut WriteBatchBuilder,
+    ) {
+        let (head, old_head) = (self.head, self.closed_head);
+        if head == old_head {
+            return;
+        }
+        let (prefix, first_page) = (session_prefix(session_keyspace), head.floor / PAGE_BYTES);
+        write_batch.put(
+            &prefix,
+            &[CHANGE_LOG_HEAD_TAG],
+            head.encode().as_flattened(),
+            &[],
+        );
+        for page_number in
+            old_head.floor / PAGE_BYTES..first_page.min(old_head.end.div_ceil(PAGE_BYTES))
+        {
+            write_batch.delete(&prefix, &change_log_page_key(page_number));
+        }
+        let pages = (old_head.end / PAGE_BYTES..).zip(self.tail.chunks(CHANGE_LOG_PAGE_BYTES));
+        for (page_number, page) in pages.filter(|(page_number, _)| *page_number >= first_page) {
+            let start = self
+                .first_change_positions
+                .binary_search_by_key(&page_number, |start| start / PAGE_BYTES);
+            let start = start.map_or(u16::MAX, |index| {
+                (self.first_change_positions[index] % PAGE_BYTES) as u16
+            });
+            write_batch.put(
+                &prefix,
+                &change_log_page_key(page_number),
+                &start.to_le_bytes(),
+                page,
+            );
+        }
+        self.first_change_positions = self.first_change_positions.pop().into_iter().collect();
+        self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
+        self.closed_head = head;
+    }
+}

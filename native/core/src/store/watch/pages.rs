@@ -1,0 +1,279 @@
+//! Serves watches. A watcher polls for *pages* of changes, which come from the group's change log:
+//! a stored byte stream in which a *position* is a byte offset (see `change_log.rs`). A watcher may
+//! also ask for the *initial keys*, the keys that already exist. They are sent in key order,
+//! interleaved with the changes, and `next_unsent_key` marks how far they have been sent.
+//!
+//! SAFETY: there is no gap between the initial keys and the stream of changes.
+//! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
+//!          position, of every key below `next_unsent_key`.
+//! Why:     a page includes changes only for keys below `next_unsent_key`. More initial keys are
+//!          added only to a page that reached the end of the change log, and they come from the
+//!          same read snapshot.
+//! Assumes: a shard split ends a page, so the group still serves the range when keys are added.
+//! Tested:  tests/store/change_log.rs
+
+use flatbuffers::FlatBufferBuilder;
+
+use super::change_log::{
+    CHANGE_HEADER_BYTES, Change, ChangeLogHead, PAGE_BYTES, change, parse_page,
+};
+use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::command::{ParsedChangeRequest, parse_changes};
+use crate::generated::command::eraft::command as fbs;
+use crate::store::db::keys::{
+    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, range_rows, session_prefix,
+};
+use crate::store::{ReadSnapshot, Store, StoreError};
+
+/// The most bytes of changes or keys that are scanned for one page.
+const SCAN_BYTES_MAX: usize = 1024 * 1024;
+/// A page may grow to this size to keep the changes of one command together.
+const CHANGES_BYTES_MAX: usize = REPLY_BYTES_MAX - 2 * KEY_BYTES_MAX;
+
+impl Store {
+    /// Handles a `ChangeRequest` and appends a `ChangePage` to `out`. May read from disk. The page
+    /// is empty if this replica has not reached the requested position.
+    ///
+    /// Fails with `HistoryLost` if the position is too old or invalid, and with `WrongShard` if the
+    /// group has no state on this node.
+    pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let parsed = parse_changes(request)?;
+        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        let prefix = session_prefix(snapshot.descriptor().session_keyspace.id());
+        let head =
+            ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
+        if parsed.position < head.floor {
+            return Err(StoreError::HistoryLost);
+        }
+        let mut page = ChangePageBuilder {
+            request: parsed,
+            position: parsed.position,
+            next_unsent_key: parsed.next_unsent_key.to_vec(),
+            changes: Vec::new(),
+        };
+        let mut reader = ChangeLogReader::open(&snapshot, parsed.position, head.end)?;
+        let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
+        if is_caught_up && !parsed.next_unsent_key.is_empty() {
+            page.add_initial_keys(&snapshot)?;
+        }
+        page.finish(head.end, out);
+        Ok(())
+    }
+}
+
+struct ChangePageBuilder<'r> {
+    request: ParsedChangeRequest<'r>,
+    position: u64,
+    next_unsent_key: Vec<u8>,
+    changes: Vec<u8>,
+}
+
+impl ChangePageBuilder<'_> {
+    /// Adds matching changes until the page is full. Returns true if it reached the end of the
+    /// change log.
+    fn add_changes(&mut self, reader: &mut ChangeLogReader<'_>) -> Result<bool, StoreError> {
+        let mut last_added_revision = None;
+        while self.position < reader.end {
+            let next_change = reader.change_at(self.position)?;
+            let scanned_bytes = (self.position - self.request.position) as usize;
+            let is_over_limit = scanned_bytes >= SCAN_BYTES_MAX || self.is_full();
+            let is_same_command =
+                last_added_revision == Some(next_change.revision) && !self.request.keys_only;
+            if (is_over_limit && !is_same_command)
+                || self.changes.len() + next_change.encoded_len() > CHANGES_BYTES_MAX
+            {
+                return Ok(false);
+            }
+            let is_wanted = self.matches_filter(&next_change);
+            if is_wanted {
+                self.add(next_change, self.position);
+                last_added_revision = Some(next_change.revision);
+            }
+            self.position += next_change.encoded_len() as u64;
+            if is_wanted && next_change.kind == change::SPLIT {
+                return Ok(false);
+            }
+        }
+        Ok(self.position == reader.end)
+    }
+
+    fn matches_filter(&self, next_change: &Change<'_>) -> bool {
+        let ParsedChangeRequest {
+            first,
+            end,
+            next_unsent_key,
+            kinds,
+            ..
+        } = self.request;
+        let is_below = |bound: &[u8]| bound.is_empty() || next_change.key < bound;
+        if next_change.kind == change::SPLIT {
+            return true;
+        }
+        // Bit n of `kinds` selects changes of kind n.
+        let is_wanted_kind = kinds.unbounded_shr(next_change.kind.into()) & 1 == 1;
+        is_wanted_kind && next_change.key >= first && is_below(end) && is_below(next_unsent_key)
+    }
+
+    fn add_initial_keys(&mut self, snapshot: &ReadSnapshot) -> Result<(), StoreError> {
+        let (
+            descriptor,
+            ParsedChangeRequest {
+                next_unsent_key,
+                end,
+                ..
+            },
+        ) = (snapshot.descriptor(), self.request);
+        if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
+            return Err(StoreError::HistoryLost);
+        }
+        let mut rows = snapshot.iterator(range_rows(
+            descriptor.data_keyspace.id(),
+            next_unsent_key,
+            end,
+        ));
+        rows.seek_to_first();
+        let mut scanned_bytes = self.changes.len();
+        while let Some((key, row)) = rows.item() {
+            let key = &key[PREFIX_BYTES..];
+            if scanned_bytes >= SCAN_BYTES_MAX || self.is_full() {
+                self.next_unsent_key = key.to_vec();
+                return Ok(());
+            }
+            scanned_bytes += CHANGE_HEADER_BYTES + key.len() + row.len();
+            if let Some(StoredValue {
+                revision,
+                bytes: value,
+                ..
+            }) = StoredValue::parse_if_live(row, snapshot.applied().time)?
+            {
+                self.add(
+                    Change {
+                        kind: change::PUT,
+                        cause: 0,
+                        revision,
+                        key,
+                        value,
+                    },
+                    0,
+                );
+            }
+            rows.next();
+        }
+        self.next_unsent_key.clear();
+        Ok(rows.status()?)
+    }
+
+    fn is_full(&self) -> bool {
+        self.changes.len() > self.request.page_bytes
+    }
+
+    fn add(&mut self, change: Change<'_>, position: u64) {
+        let value = if self.request.keys_only {
+            &[]
+        } else {
+            change.value
+        };
+        Change { value, ..change }.encode(position, &mut self.changes);
+    }
+
+    fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
+        let mut builder =
+            FlatBufferBuilder::with_capacity(self.changes.len() + self.next_unsent_key.len() + 128);
+        let fields = fbs::ChangePageArgs {
+            position: self.position,
+            last: log_end,
+            next_unsent_key: Some(builder.create_vector(&self.next_unsent_key)),
+            changes: Some(builder.create_vector(&self.changes)),
+        };
+        let page = fbs::ChangePage::create(&mut builder, &fields);
+        builder.finish_minimal(page);
+        out.extend_from_slice(builder.finished_data());
+    }
+}
+
+/// Reads a change log sequentially. Its pages are the fixed-size rows in which the log is stored,
+/// not the pages that are sent to watchers.
+struct ChangeLogReader<'v> {
+    snapshot: &'v ReadSnapshot,
+    end: u64,
+    /// The position of `bytes[0]`. It is always at a page boundary.
+    buffer_start: u64,
+    bytes: Vec<u8>,
+}
+
+impl<'v> ChangeLogReader<'v> {
+    /// Fails with `HistoryLost` unless a change begins at `position`. A value can contain bytes
+    /// that resemble a change header, so this walks forward from the first change of the page.
+    fn open(
+        snapshot: &'v ReadSnapshot,
+        position: u64,
+        end: u64,
+    ) -> Result<ChangeLogReader<'v>, StoreError> {
+        let mut reader = ChangeLogReader {
+            snapshot,
+            end,
+            buffer_start: position - position % PAGE_BYTES,
+            bytes: Vec::new(),
+        };
+        if position >= end {
+            return Ok(reader);
+        }
+        let mut change_start = reader.load_next_page()?.ok_or(StoreError::HistoryLost)?;
+        while change_start < position {
+            change_start += reader.change_at(change_start)?.encoded_len() as u64;
+        }
+        (change_start == position)
+            .then_some(reader)
+            .ok_or(StoreError::HistoryLost)
+    }
+
+    fn change_at(&mut self, position: u64) -> Result<Change<'_>, StoreError> {
+        let header = self.read(position, CHANGE_HEADER_BYTES)?;
+        let header = fbs::ChangeHeader(
+            header
+                .try_into()
+                .expect("read() returns the requested length"),
+        );
+        let key = usize::from(header.key_length());
+        let length = CHANGE_HEADER_BYTES + key + header.value_length() as usize;
+        if header.position() != position || length > CHANGES_BYTES_MAX {
+            return Err(StoreError::HistoryLost);
+        }
+        let (key, value) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key);
+        Ok(Change {
+            kind: header.kind(),
+            cause: header.cause(),
+            revision: header.revision(),
+            key,
+            value,
+        })
+    }
+
+    fn read(&mut self, position: u64, length: usize) -> Result<&[u8], StoreError> {
+        if position + length as u64 > self.end {
+            return Err(StoreError::HistoryLost);
+        }
+        let offset = (position % PAGE_BYTES) as usize;
+        let consumed_bytes = position - offset as u64 - self.buffer_start;
+        self.bytes
+            .drain(..self.bytes.len().min(consumed_bytes as usize));
+        self.buffer_start += consumed_bytes;
+        while self.bytes.len() < offset + length {
+            self.load_next_page()?;
+        }
+        Ok(&self.bytes[offset..offset + length])
+    }
+
+    /// Appends the next page to the buffer. Returns the position of the first change that begins in
+    /// that page, if any.
+    fn load_next_page(&mut self) -> Result<Option<u64>, StoreError> {
+        let prefix = session_prefix(self.snapshot.descriptor().session_keyspace.id());
+        let page_number = (self.buffer_start + self.bytes.len() as u64) / PAGE_BYTES;
+        let row = self
+            .snapshot
+            .get(&prefix, &change_log_page_key(page_number))?;
+        let (start, bytes) = parse_page(page_number, row.as_deref(), self.end)?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(start)
+    }
+}
