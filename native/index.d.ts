@@ -470,7 +470,7 @@ export interface EngineIdentity {
   bootstrapId: string
   nodeId: number
   /** The directory id, chosen when the directory was formatted, as 16 hexadecimal digits. */
-  uid: string
+  directoryId: string
   /** True if the node has never voted or acknowledged an entry. */
   uninitialized: boolean
   /**
@@ -496,7 +496,7 @@ export interface EngineOptions {
    * The directory id to use when formatting, as 16 hexadecimal digits. An empty string derives
    * it from `entropy`.
    */
-  uid: string
+  directoryId: string
   /**
    * A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
    * string accepts the stored value, or derives one from `entropy` when formatting.

@@ -125,7 +125,7 @@ authNodeTest(
   'a join request needs an admin token, on both the client port and the peer port',
   async (node, open, dir) => {
     const { valid, invalid } = await createTokens(node);
-    const joinRequest = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
+    const joinRequest = { directoryId: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
     const attempts = [node.address, node.peerAddress].flatMap((address) => [
       ...invalid.map((token) => assert.rejects(joinCluster(address, joinRequest, undefined, token), UNAUTHENTICATED)),
       ...[valid.writer, valid.monitor].map((token) =>

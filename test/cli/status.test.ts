@@ -17,7 +17,7 @@ import { freePort } from '../support/ports.js';
 const assertGolden = goldenFile(import.meta.url);
 
 function peer(id: number, overrides: Partial<PeerStatus> = {}): PeerStatus {
-  return { id, address: `h${id}:1`, connected: true, uid: '0', ...overrides };
+  return { id, address: `h${id}:1`, connected: true, directoryId: '0', ...overrides };
 }
 
 test('the table marks the leader and unreachable nodes, and lists warnings below', () => {

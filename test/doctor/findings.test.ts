@@ -30,7 +30,7 @@ function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(cluster(...nodeOverrides));
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
 const peer = (overrides: object) => ({
-  peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...overrides }],
+  peers: [{ id: 1, address: '127.0.0.1:2', connected: false, directoryId: null, ...overrides }],
 });
 const tls = (days: number, overrides = {}) => ({
   tls: {

@@ -28,8 +28,8 @@ test('a node with a loopback address cannot join if a member is on another machi
   withTempDir(async (root) => {
     await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen: await loopback() });
     const { address } = await first.serve({ listen: await loopback() });
-    await first.cluster.join({ ...BUILD, uid: '1'.repeat(16), address: REMOTE_ADDRESS });
-    const joinRequest = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
+    await first.cluster.join({ ...BUILD, directoryId: '1'.repeat(16), address: REMOTE_ADDRESS });
+    const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
     await assert.rejects(joinCluster(address, joinRequest), { code: 'ERAFT_CONFIG' });
 
     const addresses = ['--listen', await loopback(), '--peer-listen', joinRequest.address, '--join', address];
@@ -50,7 +50,7 @@ test(
     withTempDir(async (root) => {
       const listen = await loopback();
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
-      const joinRequest = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
+      const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
       const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);
       await assert.rejects(joinRemotely(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
       assert.equal((await first.cluster.nodes()).length, 1);

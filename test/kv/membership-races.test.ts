@@ -174,11 +174,11 @@ test('a membership change that cannot start does not block a later change', asyn
 test('a join request with an invalid address is rejected', async () => {
   await using sim = await Simulation.start({ seed: 536, ids: [1] });
   const client = new FrameClient(sim);
-  const uid = '0123456789abcdef';
+  const directoryId = '0123456789abcdef';
   for (const address of ['abc', 'host:0', 'host:x', ':1', 'a b:1']) {
     const response = client.call(
       sim.waitForLeader(),
-      membersFrame({ type: 'join', uid, address, ...toBuildInfo(BUILD) }, 3_000),
+      membersFrame({ type: 'join', directoryId, address, ...toBuildInfo(BUILD) }, 3_000),
     );
     assert.equal(errorCodeOrKind(response), 'ERAFT_BAD_REQUEST', address);
   }

@@ -72,7 +72,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
 
   const versionError = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), versionError);
-  const joiningNode = { uid: '0123456789abcdef', address: 'replica-4:2470' };
+  const joiningNode = { directoryId: '0123456789abcdef', address: 'replica-4:2470' };
   const response = adminClient.call(
     sim.waitForLeader(),
     membersFrame({ type: 'join', ...joiningNode, ...toBuildInfo(BUILD) }),
@@ -101,7 +101,7 @@ test('a version that requires a higher feature level than the active one is reje
   await assert.rejects(restart(sim, 1, futureBuild), versionError);
   const response = new FrameClient(sim).call(
     sim.waitForLeader(),
-    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(futureBuild) }),
+    membersFrame({ type: 'join', directoryId: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(futureBuild) }),
   );
   assert.equal(errorCodeOrKind(response), 'ERAFT_VERSION');
 });
@@ -129,7 +129,7 @@ for (let seed = 611; seed < 619; seed++) {
     sim.run(1_000);
     await restart(sim, 3, NEXT_BUILD);
     sim.run(12 * sim.random());
-    const joiningNode = { uid: '0123456789abcdef', address: 'replica-4:2470' };
+    const joiningNode = { directoryId: '0123456789abcdef', address: 'replica-4:2470' };
     const request = { type: 'join', ...joiningNode, ...toBuildInfo(BUILD) } as const;
     const response = adminClient.call(sim.waitForLeader(), membersFrame(request, 10_000));
     sim.run(3_000);

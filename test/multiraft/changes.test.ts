@@ -12,7 +12,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 const conf: GroupConf = {
   ...initialConf([1, 2, 3]),
   members: new Map(
-    [1, 2, 3, 4].map((id) => [id, { uid: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: '' }]),
+    [1, 2, 3, 4].map((id) => [id, { directoryId: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: '' }]),
   ),
   nextId: 5,
 };
@@ -39,7 +39,7 @@ test('replacing a running node with an unreachable node or a voter is rejected, 
 
 test('removing the only voter promotes a learner once it has caught up, and fails if there is no learner', () => {
   const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
-  const members = new Map([3, 4, 5].map((id) => [id, { uid: `${id}`, role: role(id), address: '' }]));
+  const members = new Map([3, 4, 5].map((id) => [id, { directoryId: `${id}`, role: role(id), address: '' }]));
   const removeOnlyVoter = (...caughtUp: readonly number[]): unknown => {
     const peerState = { isConnected: () => true, isCaughtUp: (id: number) => caughtUp.includes(id) };
     const result = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3 }, peerState);
@@ -73,7 +73,7 @@ test('a removal fails with an error that names the nodes if another initial node
     const { members, ...rest } = initialConf([1, 2, 3, 4, 5]);
     return {
       ...rest,
-      members: new Map([...members].map(([id, m]) => [id, started.includes(id) ? { ...m, uid: `${id}` } : m])),
+      members: new Map([...members].map(([id, m]) => [id, started.includes(id) ? { ...m, directoryId: `${id}` } : m])),
     };
   };
   const remove = (conf: GroupConf, id: number): GroupConf | null =>

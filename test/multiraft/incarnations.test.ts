@@ -45,16 +45,16 @@ class FakeDataDir {
   }
 }
 
-const uidOf = (id: number): string => `${id}`.repeat(16);
+const directoryIdOf = (id: number): string => `${id}`.repeat(16);
 
 /** Returns the hello that node `from` sends to node `to`. */
-function buildHello(from: number, sender: Incarnations, to: number, uid = uidOf(from)): PeerHello {
+function buildHello(from: number, sender: Incarnations, to: number, directoryId = directoryIdOf(from)): PeerHello {
   const { current } = sender;
   const fields = {
     node: from,
-    uid,
+    directoryId,
     incarnation: current,
-    knownIncarnations: sender.incarnationsOf(to, uidOf(to)),
+    knownIncarnations: sender.incarnationsOf(to, directoryIdOf(to)),
     confirmedIncarnation: sender.confirmFor(to),
   };
   return fields as PeerHello;
@@ -63,8 +63,8 @@ function buildHello(from: number, sender: Incarnations, to: number, uid = uidOf(
 /**
  * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
  */
-function sendHello(from: number, sender: Incarnations, to: number, receiver: Incarnations, uid = uidOf(from)): string {
-  return receiver.onHello(buildHello(from, sender, to, uid));
+function sendHello(from: number, sender: Incarnations, to: number, receiver: Incarnations, directoryId = directoryIdOf(from)): string {
+  return receiver.onHello(buildHello(from, sender, to, directoryId));
 }
 
 test('a node that restarts repeatedly on the same data directory detects no rollback', () => {
@@ -78,7 +78,7 @@ test('a node that restarts repeatedly on the same data directory detects no roll
       [sendHello(1, node1, 2, node2), sendHello(2, node2, 1, node1), sendHello(1, node1, 2, node2)],
       ['', '', ''],
     );
-    assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
+    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
   }
 });
 
@@ -91,10 +91,10 @@ test('when two hellos cross, the node sends another one so that its peer records
   node2.onHello(crossing[0]);
   assert.ok(!node1.needsNewHello(2), 'no further hello is needed before one has been received');
   node1.onHello(crossing[1]);
-  assert.notEqual(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
+  assert.notEqual(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
   assert.ok(node1.needsNewHello(2));
   sendHello(1, node1, 2, node2);
-  assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
+  assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
   assert.ok(!node1.needsNewHello(2));
 });
 
@@ -119,7 +119,7 @@ test('a node started from an older copy detects the rollback on every start unti
     restored.markAllRecovered();
     assert.equal(sendHello(2, node2, 1, restored), '');
     sendHello(1, restored, 2, node2);
-    assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), restored.current);
+    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), restored.current);
   }
   assert.equal(sendHello(2, node2, 1, oldCopy.open(5)), '', 'the start after the repair detects no rollback');
 });

@@ -53,7 +53,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     schedule: () => undefined,
   };
   const membership = new Membership({
-    ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
+    ...{ clusterIdCandidate: '', id: 1, directoryId: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
   const init = { groupId: 1, recovery, membership };

@@ -15,7 +15,7 @@ const build: Build = {
   ],
 };
 const unknownLevel = (): number => 0;
-const uid = (n: number): string => n.toString(16).padStart(16, '0');
+const directoryId = (n: number): string => n.toString(16).padStart(16, '0');
 
 function hello(from: Membership, to: number): PeerHello {
   return {
@@ -24,12 +24,12 @@ function hello(from: Membership, to: number): PeerHello {
     bootstrapId: '',
     cluster: '',
     node: from.id,
-    uid: from.uid,
+    directoryId: from.directoryId,
     to,
     clientAddress: '',
     peerAddress: '',
     isUninitialized: from.state !== 'member',
-    knownUid: from.durableUidOf(to),
+    knownDirectoryId: from.durableDirectoryIdOf(to),
     incarnation: '1'.repeat(16),
     knownIncarnations: [],
     confirmedIncarnation: null,
@@ -43,30 +43,30 @@ function hello(from: Membership, to: number): PeerHello {
 }
 
 /** Returns an initial configuration with the given node ids and directory ids. A null directory id is unknown. */
-function conf(uids: readonly (readonly [number, string | null])[]): GroupConf {
+function conf(directoryIds: readonly (readonly [number, string | null])[]): GroupConf {
   const initial = initialConf(
-    uids.map(([id]) => id),
+    directoryIds.map(([id]) => id),
     build.levels[0],
   );
-  const members = uids.map(([id, knownUid]) => [id, { uid: knownUid, role: ROLE.voter, address: '' }] as const);
+  const members = directoryIds.map(([id, knownDirectoryId]) => [id, { directoryId: knownDirectoryId, role: ROLE.voter, address: '' }] as const);
   return { ...initial, members: new Map(members) };
 }
 
 interface MembershipOverrides {
   readonly blank?: boolean;
   readonly saved?: Uint8Array | undefined;
-  readonly ownUid?: string;
+  readonly ownDirectoryId?: string;
 }
 
 function replica(
   id: number,
   initialNodeIds: readonly number[],
-  { blank: isUninitialized = false, saved: savedConf, ownUid = uid(id) }: MembershipOverrides,
+  { blank: isUninitialized = false, saved: savedConf, ownDirectoryId = directoryId(id) }: MembershipOverrides,
 ): Membership {
   return new Membership({
     clusterIdCandidate: '',
     id,
-    uid: ownUid,
+    directoryId: ownDirectoryId,
     isUninitialized,
     initialNodeIds,
     addresses: new Map(),
@@ -76,8 +76,8 @@ function replica(
   });
 }
 
-const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint8Array, ownUid = uid(id)): Membership =>
-  replica(id, founders, { blank: true, saved, ownUid });
+const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint8Array, ownDirectoryId = directoryId(id)): Membership =>
+  replica(id, founders, { blank: true, saved, ownDirectoryId });
 
 test('a standalone store is admitted without confirmation from any peer', () => {
   const standalone = uninitializedNode(1, [1]);
@@ -100,25 +100,25 @@ test("a peer's confirmation counts only once the peer has persisted the director
 test('a saved configuration overrides the initial cluster option, and a configuration entry overrides both', () => {
   const saved = encodeGroupConf(
     conf([
-      [1, uid(1)],
-      [2, uid(22)],
+      [1, directoryId(1)],
+      [2, directoryId(22)],
       [3, null],
     ]),
   );
   const a = replica(1, [1, 2, 3, 4], { saved });
-  assert.deepEqual([a.ids, a.uidOf(2), a.uidOf(3), a.uidOf(4)], [[1, 2, 3], uid(22), null, undefined]);
+  assert.deepEqual([a.ids, a.directoryIdOf(2), a.directoryIdOf(3), a.directoryIdOf(4)], [[1, 2, 3], directoryId(22), null, undefined]);
   assert.deepEqual(
     a.adopt(
       conf([
-        [1, uid(1)],
-        [2, uid(2)],
+        [1, directoryId(1)],
+        [2, directoryId(2)],
         [3, null],
       ]),
       5,
     ),
     [2],
   );
-  assert.equal(a.uidOf(2), uid(2));
+  assert.equal(a.directoryIdOf(2), directoryId(2));
   assert.deepEqual(
     a.adopt(
       conf([
@@ -131,13 +131,13 @@ test('a saved configuration overrides the initial cluster option, and a configur
     [],
     'a null directory id does not erase a known one',
   );
-  assert.equal(a.uidOf(2), uid(2));
+  assert.equal(a.directoryIdOf(2), directoryId(2));
 });
 
 test('a node has an identity mismatch if its saved or adopted configuration records another directory id for it', () => {
   const saved = encodeGroupConf(
     conf([
-      [1, uid(9)],
+      [1, directoryId(9)],
       [2, null],
     ]),
   );
@@ -145,7 +145,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
   const member = replica(1, [1, 2], {});
   member.adopt(
     conf([
-      [1, uid(9)],
+      [1, directoryId(9)],
       [2, null],
     ]),
     5,
@@ -162,9 +162,9 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
   assert.deepEqual(
     proposed,
     conf([
-      [1, uid(1)],
+      [1, directoryId(1)],
       [2, null],
-      [3, uid(3)],
+      [3, directoryId(3)],
     ]),
   );
   leader.adopt(proposed, 5);
@@ -175,7 +175,7 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
 
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
   const leader = replica(1, [1, 2, 3], {});
-  const members = new Map(leader.conf.members).set(4, { uid: uid(4), role: ROLE.learner, address: '' });
+  const members = new Map(leader.conf.members).set(4, { directoryId: directoryId(4), role: ROLE.learner, address: '' });
   const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
     leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
@@ -199,8 +199,8 @@ test('the feature level rises to the lowest level of all members, including lear
 test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
   const saved = encodeGroupConf(
     conf([
-      [1, uid(1)],
-      [2, uid(2)],
+      [1, directoryId(1)],
+      [2, directoryId(2)],
       [3, null],
       [4, null],
     ]),
@@ -208,16 +208,16 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
   const a = replica(1, [1], { saved });
   const bytes = a.encodeWithSnapshotConf(
     conf([
-      [1, uid(1)],
-      [2, uid(22)],
-      [3, uid(3)],
-      [5, uid(5)],
+      [1, directoryId(1)],
+      [2, directoryId(22)],
+      [3, directoryId(3)],
+      [5, directoryId(5)],
     ]),
   );
-  assert.deepEqual([a.uidOf(3), a.durableUidOf(3)], [null, null], 'the id is not used before it is durable');
+  assert.deepEqual([a.directoryIdOf(3), a.durableDirectoryIdOf(3)], [null, null], 'the id is not used before it is durable');
   a.adoptSnapshotConf(decodeGroupConf(bytes), 5);
   assert.ok(a.onSaved(bytes));
-  assert.deepEqual([a.uidOf(2), a.durableUidOf(3), a.uidOf(4), a.uidOf(5)], [uid(2), uid(3), null, undefined]);
+  assert.deepEqual([a.directoryIdOf(2), a.durableDirectoryIdOf(3), a.directoryIdOf(4), a.directoryIdOf(5)], [directoryId(2), directoryId(3), null, undefined]);
 });
 
 // Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
@@ -234,13 +234,13 @@ test('of two data directories with the same node id, at most one is ever admitte
           const a = replicas.get((x % n) + 1);
           const b = replicas.get((y % n) + 1);
           if (a === undefined || b === undefined || a === b) continue;
-          const knownUid = b.uidOf(a.id);
-          const knownToA = a.uidOf(b.id);
+          const knownDirectoryId = b.directoryIdOf(a.id);
+          const knownToA = a.directoryIdOf(b.id);
           // The connection is rejected.
-          if ((knownUid !== null && knownUid !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue;
+          if ((knownDirectoryId !== null && knownDirectoryId !== a.directoryId) || (knownToA !== null && knownToA !== b.directoryId)) continue;
           const [helloFromA, helloFromB] = [hello(a, b.id), hello(b, a.id)];
           // The connection is rejected.
-          if ((helloFromA.knownUid ?? b.uid) !== b.uid || (helloFromB.knownUid ?? a.uid) !== a.uid) continue;
+          if ((helloFromA.knownDirectoryId ?? b.directoryId) !== b.directoryId || (helloFromB.knownDirectoryId ?? a.directoryId) !== a.directoryId) continue;
           b.onHello(helloFromA);
           a.onHello(helloFromB);
           for (const peer of [a, b]) {
@@ -255,7 +255,7 @@ test('of two data directories with the same node id, at most one is ever admitte
       };
       runHandshakes(first);
       const initialized = replicas.get(1)?.state === 'member';
-      replicas.set(1, uninitializedNode(1, voters, undefined, uid(0xbad)));
+      replicas.set(1, uninitializedNode(1, voters, undefined, directoryId(0xbad)));
       runHandshakes(second);
       if (initialized) assert.notEqual(replicas.get(1)?.state, 'member');
     }),

@@ -174,7 +174,7 @@ test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_RE
 });
 
 test('a peer hello and a group configuration decode to the encoded values', () => {
-  const uid = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
+  const directoryId = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
   fc.assert(
     fc.property(
       fc.record({
@@ -183,15 +183,15 @@ test('a peer hello and a group configuration decode to the encoded values', () =
         bootstrapId: fc.string(),
         cluster: fc.string(),
         node: id,
-        uid,
+        directoryId,
         to: id,
         clientAddress: fc.string(),
         peerAddress: fc.string(),
         isUninitialized: fc.boolean(),
-        knownUid: fc.option(uid),
-        incarnation: uid,
-        knownIncarnations: fc.array(uid, { maxLength: KNOWN_INCARNATIONS_MAX }),
-        confirmedIncarnation: fc.option(uid),
+        knownDirectoryId: fc.option(directoryId),
+        incarnation: directoryId,
+        knownIncarnations: fc.array(directoryId, { maxLength: KNOWN_INCARNATIONS_MAX }),
+        confirmedIncarnation: fc.option(directoryId),
         members: fc.array(id, { maxLength: 128 }),
         nextId: id,
         term: fc.maxSafeNat(),
@@ -204,9 +204,9 @@ test('a peer hello and a group configuration decode to the encoded values', () =
   );
   const conf: GroupConf = {
     members: new Map([
-      [1, { uid: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
-      [2, { uid: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing, address: '' }],
-      [3, { uid: null, role: ROLE.learner, address: '[::1]:2470' }],
+      [1, { directoryId: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
+      [2, { directoryId: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing, address: '' }],
+      [3, { directoryId: null, role: ROLE.learner, address: '[::1]:2470' }],
     ]),
     nextId: 9,
     voters: 5,

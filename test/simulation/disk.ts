@@ -75,7 +75,7 @@ export abstract class SimulatedDisk {
       this.bitRot = '';
       this.repairing = true;
     }
-    this.#directoryId = identity.uid;
+    this.#directoryId = identity.directoryId;
     this.#incarnations.push(incarnations.current);
     const membershipRecordText = new TextDecoder().decode(incarnations.membershipRecord());
     const rollbackRecorded =

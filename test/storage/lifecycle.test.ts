@@ -40,7 +40,7 @@ test('storage opens with default options, close() is idempotent, and later calls
     [true, 1, 0],
   );
   assert.match(storage.identity.bootstrapId, /^[0-9a-f]{32}$/);
-  assert.match(storage.identity.uid, /^[0-9a-f]{16}$/);
+  assert.match(storage.identity.directoryId, /^[0-9a-f]{16}$/);
   const { logBytes } = storage.poll();
   assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
   await Promise.all([storage.close(), storage.close()]);

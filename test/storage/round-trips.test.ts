@@ -180,7 +180,7 @@ test('a cached read synchronously returns the value, reports a missing key, or r
 test('hard state, configuration, entries and the applied index survive a reopen', async (t) => {
   const dir = makeTempDir(t);
   const fixture = await StorageDriver.open({ dir });
-  const uid = fixture.storage.identity.uid;
+  const directoryId = fixture.storage.identity.directoryId;
   assert.equal(fixture.storage.identity.uninitialized, true);
   fixture.storage.markInitialized();
   assert.equal(fixture.storage.identity.uninitialized, false);
@@ -190,7 +190,7 @@ test('hard state, configuration, entries and the applied index survive a reopen'
   await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
   await fixture.close();
   const reopened = await StorageDriver.open({ dir });
-  assert.deepEqual([reopened.storage.identity.uid, reopened.storage.identity.uninitialized], [uid, false]);
+  assert.deepEqual([reopened.storage.identity.directoryId, reopened.storage.identity.uninitialized], [directoryId, false]);
   const [group] = reopened.storage.recoveredGroups();
   assert.ok(group);
   assert.deepEqual([group.term, group.vote, group.commit, group.lastIndex], [5, 2, 1, 1]);

@@ -129,13 +129,13 @@ export class ProcessCluster {
   }
 
   /**
-   * Resolves when every node knows the `uid` of every peer: the random id of the peer's data directory, by which a
+   * Resolves when every node knows the `directoryId` of every peer: the random id of the peer's data directory, by which a
    * wiped or swapped directory is detected.
    */
   async waitForMembership(): Promise<void> {
     for (;;) {
       const statuses = await Promise.all(this.#nodes.map((node) => fetchOwnStatus(node)));
-      if (statuses.every((status) => status?.peers.every((peer) => peer.uid !== null))) return;
+      if (statuses.every((status) => status?.peers.every((peer) => peer.directoryId !== null))) return;
       await delay(POLL_MS);
     }
   }

@@ -105,7 +105,7 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
   // The hello is valid, so only the certificate can cause a rejection.
   const node1Hello = decodePeerHello(new Uint8Array(received[0] ?? []).slice(PEER_PREFIX_BYTES));
   const hello = asFirstFrame(
-    encodePeerHello({ ...node1Hello, node: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }),
+    encodePeerHello({ ...node1Hello, node: 2, to: 1, directoryId: '2'.repeat(16), peerAddress: peers[2] }),
   );
   for (const [tls, label] of [...WITHOUT_CERTIFICATE, ...impostors])
     assertGolden(`incoming: ${label}`, peerRejectionReason(await sendAndReadReply(peers[1], tls, hello)));
@@ -132,7 +132,7 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
   const joinRequest = {
     type: 'join',
     id: 3,
-    uid: '3'.repeat(16),
+    directoryId: '3'.repeat(16),
     address: await freeAddress(),
     ...toBuildInfo(BUILD),
   } as const;

@@ -12,31 +12,31 @@ const assertGolden = goldenFile(import.meta.url);
 const LEVEL = BUILD.levels[0];
 
 function localView(overrides: Partial<LocalIdentity>): LocalIdentity {
-  const memberUid = (id: number) => (id === 1 ? 'new' : undefined);
+  const memberDirectoryId = (id: number) => (id === 1 ? 'new' : undefined);
   return {
     bootstrapId: 'f',
     clusterId: '',
     nodeId: 1,
-    uid: 'new',
+    directoryId: 'new',
     highestNodeId: 1,
     level: LEVEL,
-    memberUid,
+    memberDirectoryId,
     ...overrides,
   };
 }
 
 function hello(overrides: Partial<PeerHello>): PeerHello {
-  const defaults = { bootstrapId: 'f', cluster: 'c', node: 2, uid: 'two', to: 1, knownUid: null };
+  const defaults = { bootstrapId: 'f', cluster: 'c', node: 2, directoryId: 'two', to: 1, knownDirectoryId: null };
   return { ...toBuildInfo(BUILD), ...defaults, ...overrides } as PeerHello;
 }
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
-  const rejection = validateHello(localView({}), hello({ knownUid: 'old' }), null);
+  const rejection = validateHello(localView({}), hello({ knownDirectoryId: 'old' }), null);
   assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_IDENTITY_MISMATCH', 1]);
   assertGolden('emptied replica', rejection?.publicReason ?? '');
-  const duplicateId = validateHello(localView({}), hello({ knownUid: 'new', node: 1, uid: 'other' }), null);
+  const duplicateId = validateHello(localView({}), hello({ knownDirectoryId: 'new', node: 1, directoryId: 'other' }), null);
   assert.equal(duplicateId?.code, 'ERAFT_CONFIG');
-  const removedPeer = validateHello(localView({ highestNodeId: 4 }), hello({ knownUid: 'new' }), null);
+  const removedPeer = validateHello(localView({ highestNodeId: 4 }), hello({ knownDirectoryId: 'new' }), null);
   assertGolden('removed replica', removedPeer?.publicReason ?? '');
 });
 

@@ -15,7 +15,7 @@ const WAIT_TIMEOUT_MS = 20_000;
 export const CLUSTER_ID = 'c'.repeat(32);
 export const incarnationOf = (id: number): string => `b00000000000000${id}`;
 export const BOOTSTRAP_ID = 'f'.repeat(32);
-export const uidOf = (id: number): string => `00000000000000a${id}`;
+export const directoryIdOf = (id: number): string => `00000000000000a${id}`;
 
 export interface RecordedEvent {
   readonly kind: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
@@ -37,12 +37,12 @@ export class RecordingHandler implements NetworkHandler {
       bootstrapId: BOOTSTRAP_ID,
       cluster: CLUSTER_ID,
       node: id,
-      uid: uidOf(id),
+      directoryId: directoryIdOf(id),
       to: 0,
       clientAddress: `client-${id}`,
       peerAddress: '',
       isUninitialized: false,
-      knownUid: null,
+      knownDirectoryId: null,
       incarnation: incarnationOf(id),
       knownIncarnations: [],
       confirmedIncarnation: null,
@@ -66,18 +66,18 @@ export class RecordingHandler implements NetworkHandler {
   }
 
   validateHello(peerHello: PeerHello, dialled: number | null): Refusal | null {
-    const { bootstrapId, cluster: clusterId, node, uid } = this.ownHello;
+    const { bootstrapId, cluster: clusterId, node, directoryId } = this.ownHello;
     return validateHello(
       {
         ...{
           bootstrapId,
           clusterId,
           nodeId: node,
-          uid,
+          directoryId,
           highestNodeId: 0xffff_ffff,
           level: { number: 1, since: '1.0.0' },
         },
-        memberUid: (id) => this.members.get(id),
+        memberDirectoryId: (id) => this.members.get(id),
       },
       peerHello,
       dialled,

@@ -27,10 +27,10 @@ class TermRecorder implements NetworkHandler {
     };
     const identity = {
       node: this.#id,
-      uid: `${this.#id}`.padStart(16, '0'),
+      directoryId: `${this.#id}`.padStart(16, '0'),
       to,
       isUninitialized: false,
-      knownUid: null,
+      knownDirectoryId: null,
     };
     return {
       version: '1.2.3',

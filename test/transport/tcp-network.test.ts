@@ -15,7 +15,7 @@ import {
   startAndConnect,
   startFakePeer,
   toWireBytes,
-  uidOf,
+  directoryIdOf,
 } from './harness.js';
 
 const forwardFrame = (requestId: number, tail: string): Uint8Array =>
@@ -96,19 +96,19 @@ const rejections: readonly [name: string, host: RecordingHandler, code: string][
   ['a different cluster id', new RecordingHandler(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],
   ['a version that does not support the feature level', new RecordingHandler(2, { levelMax: 0 }), 'ERAFT_VERSION'],
   ['a different node id than the one that was dialled', new RecordingHandler(3), 'ERAFT_CONFIG'],
-  ['the id of the local node', new RecordingHandler(1, { uid: uidOf(9) }), 'ERAFT_CONFIG'],
-  ['the id and uid of the local node', new RecordingHandler(1), 'ERAFT_CONFIG'],
-  ['a uid that differs from the recorded one', new RecordingHandler(2, { uid: uidOf(9) }), 'ERAFT_IDENTITY_MISMATCH'],
+  ['the id of the local node', new RecordingHandler(1, { directoryId: directoryIdOf(9) }), 'ERAFT_CONFIG'],
+  ['the id and directory id of the local node', new RecordingHandler(1), 'ERAFT_CONFIG'],
+  ['a directory id that differs from the recorded one', new RecordingHandler(2, { directoryId: directoryIdOf(9) }), 'ERAFT_IDENTITY_MISMATCH'],
   [
-    'a different uid on record for the local node',
-    new RecordingHandler(2, { knownUid: uidOf(9) }),
+    'a different directory id on record for the local node',
+    new RecordingHandler(2, { knownDirectoryId: directoryIdOf(9) }),
     'ERAFT_IDENTITY_MISMATCH',
   ],
 ];
 for (const [name, handler, code] of rejections) {
   test(`a hello with ${name} is rejected, and the error is not reported repeatedly`, async () => {
     const [a, b] = [createTestNode(1), createTestNode(2, handler)];
-    a.handler.members.set(2, uidOf(2));
+    a.handler.members.set(2, directoryIdOf(2));
     await a.network.start(a.handler);
     await b.network.start(b.handler);
     a.network.setAddress(2, `127.0.0.1:${b.network.port}`);

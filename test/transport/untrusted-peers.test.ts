@@ -16,7 +16,7 @@ import {
   startAndConnect,
   startFakePeer,
   toWireBytes,
-  uidOf,
+  directoryIdOf,
 } from './harness.js';
 
 const helloOf = (handler: RecordingHandler, to = 1): Buffer => toWireBytes(encodePeerHello(handler.hello(to)));
@@ -41,14 +41,14 @@ test('a peer can connect while 200 idle connections are open', async () => {
   await closeAll(a, b);
 });
 
-test('a rejected connection receives no cluster id or uid, and is closed by the listener', async () => {
+test('a rejected connection receives no cluster id or directory id, and is closed by the listener', async () => {
   const a = createTestNode(1);
-  a.handler.members.set(2, uidOf(2));
+  a.handler.members.set(2, directoryIdOf(2));
   await a.network.start(a.handler);
   const cases = [
     [{ cluster: 'd'.repeat(32) }, 'ERAFT_WRONG_CLUSTER'],
-    [{ uid: uidOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
-    [{ knownUid: uidOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
+    [{ directoryId: directoryIdOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
+    [{ knownDirectoryId: directoryIdOf(9) }, 'ERAFT_IDENTITY_MISMATCH'],
   ] as const;
   for (const [helloOverrides, code] of cases) {
     const socket = await dial(a.network);
@@ -56,10 +56,10 @@ test('a rejected connection receives no cluster id or uid, and is closed by the 
     const received = await readUntilClose(socket);
     assert.equal(decodePeerRefusal(received.subarray(PEER_PREFIX_BYTES)).code, code);
     const report = received.toString('latin1');
-    for (const secret of [CLUSTER_ID, uidOf(1), uidOf(2), 'client-1']) assert.ok(!report.includes(secret), report);
-    for (const uid of [uidOf(1), uidOf(2)]) {
-      const bytes = Buffer.from(uid, 'hex').reverse().toString('latin1');
-      assert.ok(!report.includes(bytes), 'the response must not contain a uid in binary form');
+    for (const secret of [CLUSTER_ID, directoryIdOf(1), directoryIdOf(2), 'client-1']) assert.ok(!report.includes(secret), report);
+    for (const directoryId of [directoryIdOf(1), directoryIdOf(2)]) {
+      const bytes = Buffer.from(directoryId, 'hex').reverse().toString('latin1');
+      assert.ok(!report.includes(bytes), 'the response must not contain a directory id in binary form');
     }
   }
   await closeAll(a); // This waits for every accepted socket to close.
@@ -67,12 +67,12 @@ test('a rejected connection receives no cluster id or uid, and is closed by the 
 
 test('a rejected hello with the id of a connected peer causes no error for that peer', async () => {
   const [a, b] = [createTestNode(1), createTestNode(2)];
-  a.handler.members.set(2, uidOf(2));
+  a.handler.members.set(2, directoryIdOf(2));
   await startAndConnect(a, b);
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
   const before = a.handler.events.length;
   const socket = await dial(a.network);
-  socket.write(helloOf(new RecordingHandler(2, { uid: uidOf(9) })));
+  socket.write(helloOf(new RecordingHandler(2, { directoryId: directoryIdOf(9) })));
   await readUntilClose(socket);
   assert.deepEqual(
     a.handler.events.slice(before).filter((n) => n.kind === 'peerError'),

@@ -1,4 +1,4 @@
-// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `uid`, the random
+// Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `directoryId`, the random
 // id of its data directory.
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
@@ -142,9 +142,9 @@ async function sendPeerJoinRequest(
 /** Converts the cluster's reply to the id and configuration with which the new node starts. */
 export function toJoinResult(
   { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
-  { uid }: JoinRequest,
+  { directoryId }: JoinRequest,
 ): JoinResult {
-  const ownNode = nodes.find((node) => node.uid === uid);
+  const ownNode = nodes.find((node) => node.directoryId === directoryId);
   if (ownNode === undefined)
     throw new EraftError(
       'ERAFT_BAD_REQUEST',
@@ -152,7 +152,7 @@ export function toJoinResult(
     );
   const members = nodes.map((node): readonly [number, Member] => [
     node.id,
-    { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },
+    { directoryId: node.directoryId, role: ROLES[node.role], address: node.peerAddress },
   ]);
   return {
     id: ownNode.id,

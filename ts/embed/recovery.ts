@@ -74,7 +74,7 @@ async function completeDirectorySwap(dir: string): Promise<void> {
 }
 
 /**
- * Writes the new cluster's data under a new directory id (`uid`). Returns the directory in which the old data is kept.
+ * Writes the new cluster's data under a new directory id (`directoryId`). Returns the directory in which the old data is kept.
  * `token` identifies the open storage engine.
  */
 function createNewCluster(
@@ -83,10 +83,10 @@ function createNewCluster(
   { conf }: SurvivingLog,
   pendingSnapshotIds: readonly string[],
 ): Promise<string> {
-  const uid = randomBytes(8).toString('hex');
-  return recoverDataDir(token, pendingSnapshotIds, encodeGroupConf(singleNodeConf(conf, identity.nodeId, uid)), {
+  const directoryId = randomBytes(8).toString('hex');
+  return recoverDataDir(token, pendingSnapshotIds, encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId)), {
     dir,
-    uid,
+    directoryId,
   });
 }
 
@@ -97,11 +97,11 @@ function createNewCluster(
 function singleNodeConf(
   { members, nextId, voters, level, splitLimits }: GroupConf,
   nodeId: number,
-  uid: string,
+  directoryId: string,
 ): GroupConf {
   const address = members.get(nodeId)?.address ?? '';
   return {
-    members: new Map([[nodeId, { uid, role: ROLE.voter, address }]]),
+    members: new Map([[nodeId, { directoryId, role: ROLE.voter, address }]]),
     nextId: Math.max(nextId, nodeId + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
     voters,
     level,

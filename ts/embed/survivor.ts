@@ -63,8 +63,8 @@ export async function inspectSurvivor(
   const { identity, stateMachine } = storage;
   const id = identity.nodeId;
   const ownMember = conf.members.get(id);
-  // A different directory id (`uid`) means that another data directory has taken over this node id.
-  const isRemoved = ownMember === undefined || (ownMember.uid !== null && ownMember.uid !== identity.uid);
+  // A different directory id (`directoryId`) means that another data directory has taken over this node id.
+  const isRemoved = ownMember === undefined || (ownMember.directoryId !== null && ownMember.directoryId !== identity.directoryId);
   const role = isRemoved ? 'removed' : roleOf(ownMember);
   const peers = await Promise.all(
     [...conf.members]

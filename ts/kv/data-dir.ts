@@ -13,7 +13,7 @@ import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
 /** A node's request to join a cluster. */
 export interface JoinRequest extends BuildInfo {
   /** The data directory's random id, as 16 hex digits. */
-  readonly uid: string;
+  readonly directoryId: string;
   /** The node's peer address, as `host:port`. */
   readonly address: string;
   /** The node id in its certificate, if it has one. */
@@ -45,7 +45,7 @@ export interface DataDirOptions {
   readonly peerCount: number;
   readonly random: Random;
   readonly build: Build;
-  readonly open: (identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'uid' | 'mustExist'>) => Promise<Storage>;
+  readonly open: (identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'directoryId' | 'mustExist'>) => Promise<Storage>;
 }
 
 interface OpenedDataDir {
@@ -127,9 +127,9 @@ async function openOrJoin({ join, ...options }: DataDirOptions): Promise<OpenedD
     storage = await openExisting(options);
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
-    const uid = randomId(random);
-    const joined = await join({ uid, address, ...toBuildInfo(build) });
-    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.bootstrapId, uid }), joined };
+    const directoryId = randomId(random);
+    const joined = await join({ directoryId, address, ...toBuildInfo(build) });
+    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.bootstrapId, directoryId }), joined };
   }
   try {
     return { storage, joined: await resumeJoin(storage, join, { address, ...toBuildInfo(build) }) };
@@ -177,9 +177,9 @@ function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
 async function resumeJoin(
   storage: Storage,
   join: NonNullable<DataDirOptions['join']>,
-  request: Omit<JoinRequest, 'uid'>,
+  request: Omit<JoinRequest, 'directoryId'>,
 ): Promise<JoinResult | undefined> {
-  const { uid, nodeId } = storage.identity;
+  const { directoryId, nodeId } = storage.identity;
   const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
   if (confs.some(hasMembershipChanged)) return undefined;
   if (confs.length > 0) {
@@ -189,7 +189,7 @@ async function resumeJoin(
       `${reason}. To join, use an empty directory. To keep using this store, omit --join`,
     );
   }
-  const joined = await join({ uid, ...request, isRetry: true }).catch((error: unknown) => {
+  const joined = await join({ directoryId, ...request, isRetry: true }).catch((error: unknown) => {
     if (!EraftError.is(error) || error.code !== 'ERAFT_IDENTITY_MISMATCH') throw error;
   });
   if (joined?.id === nodeId) return joined;

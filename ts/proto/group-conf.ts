@@ -26,7 +26,7 @@ const VALID_ROLES: readonly number[] = [1, 2, 3, 4];
 /** One member of a group. */
 export interface Member {
   /** The id of the node's data directory, as 16 hex digits. Null if none has been recorded yet. */
-  readonly uid: string | null;
+  readonly directoryId: string | null;
   readonly role: number;
   /** The node's peer address, as host:port. If it is empty, each peer uses the address from its own options. */
   readonly address: string;
@@ -59,7 +59,7 @@ export const VOTERS_MAX = 31;
 const VOTERS_DEFAULT = 3;
 /** The wire value of a split limit that is disabled (null). Zero means that the limit was not set. */
 const NO_LIMIT = Number.MAX_SAFE_INTEGER;
-const NO_UID = '0'.repeat(16);
+const NO_DIRECTORY_ID = '0'.repeat(16);
 const VERSION_LENGTH_MAX = 64;
 
 /**
@@ -67,7 +67,7 @@ const VERSION_LENGTH_MAX = 64;
  * because some initial nodes may run an older version.
  */
 export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUILD.levels[0]): GroupConf {
-  const member: Member = { uid: null, role: ROLE.voter, address: '' };
+  const member: Member = { directoryId: null, role: ROLE.voter, address: '' };
   const members = new Map(ids.map((id) => [id, member]));
   return { members, nextId: 0, voters: Math.max(VOTERS_DEFAULT, ids.length), level, parent: 0 };
 }
@@ -95,9 +95,9 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const builder = new Builder(256);
   const offsets = [...members]
     .sort(([idA], [idB]) => idA - idB)
-    .map(([id, { uid, role, address }]) => {
+    .map(([id, { directoryId, role, address }]) => {
       const addressOffset = builder.createString(address);
-      return MemberTable.createMember(builder, BigInt(id), BigInt(`0x${uid ?? NO_UID}`), role, addressOffset);
+      return MemberTable.createMember(builder, BigInt(id), BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`), role, addressOffset);
     });
   const since = builder.createString(level.since);
   const vector = ConfTable.createMembersVector(builder, offsets);
@@ -147,8 +147,8 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
     if (!(id > previousId)) throw malformed('member ids are not in ascending order');
     if (!VALID_ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
-    const uid = member.hex(1);
-    members.set(id, { uid: uid === NO_UID ? null : uid, role, address });
+    const directoryId = member.hex(1);
+    members.set(id, { directoryId: directoryId === NO_DIRECTORY_ID ? null : directoryId, role, address });
     previousId = id;
   }
   const [nextId, voters] = [table.u64(1), table.u8(2)];

@@ -18,10 +18,10 @@ export type ClusterKind = 'store' | 'stateMachine';
  * is idempotent, so it can be retried.
  */
 export type MembershipChange =
-  /** Adds a node. `uid` is the random id of its data directory, and `address` is where its peers can reach it. */
+  /** Adds a node. `directoryId` is the random id of its data directory, and `address` is where its peers can reach it. */
   | ({
       readonly type: 'join';
-      readonly uid: string;
+      readonly directoryId: string;
       readonly address: string;
       /** The node id in the joining node's TLS certificate. The node joins with this id or not at all. */
       readonly id?: number;
@@ -52,7 +52,7 @@ export interface NodeInfo {
   /** The node id. */
   readonly id: number;
   /** The id of the node's data directory, as 16 hex digits. Null if the node has never run. */
-  readonly uid: string | null;
+  readonly directoryId: string | null;
   /**
    * A `voter` counts towards the quorum. A `learner` receives all data, but does not vote or count towards the quorum.
    * A `leaving` node is being removed.
@@ -91,12 +91,12 @@ export interface MembersReply {
 /** Matches host:port with a nonzero port. */
 const ADDRESS_PATTERN = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
 const VERSION_PATTERN = /^[\w.+-]{1,64}$/;
-const UID_PATTERN = /^[0-9a-f]{16}$/;
+const DIRECTORY_ID_PATTERN = /^[0-9a-f]{16}$/;
 const JSON_BYTES_MAX = 1024 * 1024;
 
 const isNode = hasFields({
   id: isNonNegativeInteger,
-  uid: (uid) => uid === null || (typeof uid === 'string' && UID_PATTERN.test(uid)),
+  directoryId: (directoryId) => directoryId === null || (typeof directoryId === 'string' && DIRECTORY_ID_PATTERN.test(directoryId)),
   role: isString(),
   address: isString(),
   peerAddress: isString(),
@@ -150,7 +150,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
         ...(fields.id === undefined ? {} : { id: readInteger('id', UINT32_MAX) }),
         isRetry: fields.isRetry === true,
         ...(fields.kind === 'stateMachine' ? { kind: 'stateMachine' } : {}),
-        uid: matchString(fields.uid, UID_PATTERN),
+        directoryId: matchString(fields.directoryId, DIRECTORY_ID_PATTERN),
         address: matchString(fields.address, ADDRESS_PATTERN),
         version: matchString(fields.version, VERSION_PATTERN),
         levelMin: readInteger('levelMin', UINT32_MAX),
@@ -181,5 +181,5 @@ export function decodeMembersReply(body: Uint8Array): MembersReply {
 
 function matchString(value: unknown, pattern: RegExp): string {
   if (typeof value === 'string' && pattern.test(value)) return value;
-  throw malformed('the join request has an invalid uid, address or version');
+  throw malformed('the join request has an invalid directory id, address or version');
 }

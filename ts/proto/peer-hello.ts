@@ -1,7 +1,7 @@
 // Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
 //
 // The handshake detects a node whose data was wiped or rolled back, which Raft cannot tolerate. A wiped data directory
-// has a new directory id (`uid`). A rolled-back one lacks an incarnation (the random id of one process start) that its
+// has a new directory id (`directoryId`). A rolled-back one lacks an incarnation (the random id of one process start) that its
 // peers remember.
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
@@ -14,7 +14,7 @@ import { PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** A directory id: the random id that a data directory receives when it is created, as 16 hex digits. */
-export type Uid = string;
+export type DirectoryId = string;
 
 /** The sender's identity, and the facts that it has recorded about the receiver. */
 export interface PeerHello {
@@ -25,7 +25,7 @@ export interface PeerHello {
   /** A hash of the cluster's name and initial node ids. Only nodes with the same bootstrap id can form a cluster. */
   readonly bootstrapId: string;
   readonly node: number;
-  readonly uid: Uid;
+  readonly directoryId: DirectoryId;
   /** The node id that the sender expects the receiver to have. */
   readonly to: number;
   readonly clientAddress: string;
@@ -33,7 +33,7 @@ export interface PeerHello {
   /** True if the sender has never voted or acknowledged an entry. */
   readonly isUninitialized: boolean;
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
-  readonly knownUid: Uid | null;
+  readonly knownDirectoryId: DirectoryId | null;
   readonly frameBytesMax: number;
   /** The sender's current term in the meta group, the Raft group whose members are the cluster's nodes. */
   readonly term: number;
@@ -70,9 +70,9 @@ export interface PeerRefusal {
 
 export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
-const UID_DIGITS = 16;
-export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / UID_DIGITS;
-const NO_UID = '0'.repeat(16);
+const DIRECTORY_ID_DIGITS = 16;
+export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
+const NO_DIRECTORY_ID = '0'.repeat(16);
 
 /** Encodes a whole hello frame. */
 export function encodePeerHello(hello: PeerHello): Uint8Array {
@@ -90,19 +90,19 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.addLevelMax(builder, hello.levelMax);
   Hello.addBootstrapId(builder, bootstrapId);
   Hello.addNode(builder, hello.node);
-  Hello.addUid(builder, BigInt(`0x${hello.uid}`));
+  Hello.addDirectoryId(builder, BigInt(`0x${hello.directoryId}`));
   Hello.addTo(builder, hello.to);
   Hello.addClientAddress(builder, clientAddress);
   Hello.addPeerAddress(builder, peerAddress);
   Hello.addUninitialized(builder, hello.isUninitialized);
-  Hello.addKnownUid(builder, BigInt(`0x${hello.knownUid ?? NO_UID}`));
+  Hello.addKnownDirectoryId(builder, BigInt(`0x${hello.knownDirectoryId ?? NO_DIRECTORY_ID}`));
   Hello.addFrameBytesMax(builder, hello.frameBytesMax);
   Hello.addTerm(builder, BigInt(hello.term));
   Hello.addLogDamaged(builder, hello.isLogDamaged);
   Hello.addCluster(builder, cluster);
   Hello.addIncarnation(builder, BigInt(`0x${hello.incarnation}`));
   Hello.addKnownIncarnations(builder, knownIncarnations);
-  Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_UID}`));
+  Hello.addConfirmedIncarnation(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_DIRECTORY_ID}`));
   Hello.addMembers(builder, members);
   Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
@@ -135,12 +135,12 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     levelMax: table.u32(1),
     bootstrapId: table.string(2, TEXT_BYTES_MAX),
     node: table.u32(3),
-    uid: table.hex(4),
+    directoryId: table.hex(4),
     to: table.u32(5),
     clientAddress: table.string(6, TEXT_BYTES_MAX),
     peerAddress: table.string(7, TEXT_BYTES_MAX),
     isUninitialized: table.u8(8) !== 0,
-    knownUid: readOptionalId(table, 9),
+    knownDirectoryId: readOptionalId(table, 9),
     frameBytesMax: table.u32(10),
     term: table.u64(11),
     isLogDamaged: table.u8(12) !== 0,
@@ -152,13 +152,13 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     nextId: table.u32(18),
     labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
   };
-  if (hello.node === 0 || hello.uid === NO_UID) throw malformed('the hello has a zero node id or directory id');
+  if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID) throw malformed('the hello has a zero node id or directory id');
   return hello;
 }
 
-function readOptionalId(table: TableReader, slot: number): Uid | null {
-  const uid = table.hex(slot);
-  return uid === NO_UID ? null : uid;
+function readOptionalId(table: TableReader, slot: number): DirectoryId | null {
+  const directoryId = table.hex(slot);
+  return directoryId === NO_DIRECTORY_ID ? null : directoryId;
 }
 
 function parseLabels(json: string): Labels {
@@ -175,9 +175,9 @@ function readNodeIds(table: TableReader, slot: number): number[] {
   return Array.from({ length: count }, (_, i) => u32At(table.bytes, start + 4 * i));
 }
 
-function parseIncarnations(text: string): Uid[] {
+function parseIncarnations(text: string): DirectoryId[] {
   const incarnations = text.match(/[0-9a-f]{16}/g) ?? [];
-  if (incarnations.length * UID_DIGITS !== text.length)
+  if (incarnations.length * DIRECTORY_ID_DIGITS !== text.length)
     throw malformed('the hello has an invalid list of incarnations');
   return incarnations;
 }

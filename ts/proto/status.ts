@@ -39,7 +39,7 @@ export interface PeerStatus {
   /** Whether the connections in both directions are established. */
   readonly connected: boolean;
   /** The peer's directory id, as 16 hex digits. Null if none has been recorded yet. */
-  readonly uid: string | null;
+  readonly directoryId: string | null;
   /** The reason why one of the two nodes rejected the other's handshake, as `CODE: reason`. */
   readonly refused?: string;
   /** The reason why the last connection attempt failed. */

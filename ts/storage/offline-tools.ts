@@ -94,7 +94,7 @@ export interface InspectedDataDir {
   readonly kind: 'data';
   readonly bootstrapId: string;
   readonly nodeId: number;
-  readonly uid: string;
+  readonly directoryId: string;
   readonly uninitialized: boolean;
   /** The id of the snapshot from which the directory was restored. Absent if the directory started empty. */
   readonly backup?: string;
@@ -175,7 +175,7 @@ export async function recoverDataDir(
   survivorToken: number,
   snapshotIds: readonly string[],
   conf: Uint8Array,
-  options: Pick<StorageOptions, 'dir' | 'uid'>,
+  options: Pick<StorageOptions, 'dir' | 'directoryId'>,
 ): Promise<string> {
   const nativeOptions = toEngineOptions({ ...options, nodeId: 0, bootstrapId: '', onProgress: () => undefined });
   try {

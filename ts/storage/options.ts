@@ -125,7 +125,7 @@ export interface StorageOptions extends Optional<StorageTuning> {
    * The directory id, which distinguishes this data directory from any other with the same node id, as 16 hex digits.
    * Used only if the directory is new. Default: random.
    */
-  readonly uid?: string | undefined;
+  readonly directoryId?: string | undefined;
   /**
    * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. '' accepts
    * the stored id, or generates a random one for a new single-node store.
@@ -171,7 +171,7 @@ export function toEngineOptions(options: StorageOptions): EngineOptions {
   return {
     dir: memoryDisk === '' ? resolve(options.dir) : options.dir,
     nodeId: options.nodeId,
-    uid: options.uid ?? '',
+    directoryId: options.directoryId ?? '',
     bootstrapId: options.bootstrapId,
     entropy: options.entropy ?? randomBytes(32).toString('hex'),
     mode: options.mode ?? 'threads',

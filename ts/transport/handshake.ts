@@ -1,9 +1,9 @@
 // Decides whether to accept a connection from another node. Each side first sends a hello message that identifies its
-// cluster, its node id and its directory id (`uid`), the random id that its data directory received when it was
+// cluster, its node id and its directory id (`directoryId`), the random id that its data directory received when it was
 // created. A known node id with a new directory id means that the node has lost its data.
 import type { ErrorCode } from '../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel } from '../base/feature-level.js';
-import type { PeerHello, Uid } from '../proto/peer-hello.js';
+import type { PeerHello, DirectoryId } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
 import type { Refusal } from './peer-error.js';
 
@@ -13,7 +13,7 @@ export interface LocalIdentity {
   /** Empty if the cluster id is not known yet. */
   readonly clusterId: string;
   readonly nodeId: NodeId;
-  readonly uid: Uid;
+  readonly directoryId: DirectoryId;
   /** The highest id that any member is known to have had. */
   readonly highestNodeId: NodeId;
   /**
@@ -22,7 +22,7 @@ export interface LocalIdentity {
    */
   readonly level: FeatureLevel;
   /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
-  memberUid(id: NodeId): Uid | null | undefined;
+  memberDirectoryId(id: NodeId): DirectoryId | null | undefined;
 }
 
 /**
@@ -40,7 +40,7 @@ export function validateHello(local: LocalIdentity, hello: PeerHello, dialledId:
   const clusterMismatch = checkCluster(local, hello);
   if (clusterMismatch !== null) return clusterMismatch;
   if (node === local.nodeId) {
-    const isItself = hello.uid === local.uid;
+    const isItself = hello.directoryId === local.directoryId;
     if (isItself && dialledId !== null && dialledId !== node)
       return refusal('ERAFT_CONFIG', `the address of node ${dialledId} leads back to this node (${node})`);
     const problem = isItself ? 'this node has connected to itself' : 'another node has the same id';
@@ -79,25 +79,25 @@ function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: Peer
   );
 }
 
-function checkDirectoryIds(local: LocalIdentity, { node, uid, knownUid }: PeerHello): Refusal | null {
-  const recordedUid = local.memberUid(node);
+function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirectoryId }: PeerHello): Refusal | null {
+  const recordedDirectoryId = local.memberDirectoryId(node);
   const code = 'ERAFT_IDENTITY_MISMATCH';
-  // `knownUid` is the directory id that the peer has recorded for this node. Check it first: if this node was wiped, it
+  // `knownDirectoryId` is the directory id that the peer has recorded for this node. Check it first: if this node was wiped, it
   // knows no members, and must not report to them that they were removed.
-  if (knownUid !== null && knownUid !== local.uid) {
-    const reason = `node ${local.nodeId} has directory id ${local.uid}, but node ${node} expects ${knownUid}: ${DIRECTORY_REPLACED}`;
+  if (knownDirectoryId !== null && knownDirectoryId !== local.directoryId) {
+    const reason = `node ${local.nodeId} has directory id ${local.directoryId}, but node ${node} expects ${knownDirectoryId}: ${DIRECTORY_REPLACED}`;
     const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;
     return refusal(code, reason, publicReason, local.nodeId);
   }
   // A peer that joined while this node was down is missing from the local configuration, but knows this node's
   // directory id.
-  const joinedRecently = node > local.highestNodeId && knownUid === local.uid;
-  if (recordedUid === undefined && !joinedRecently) {
+  const joinedRecently = node > local.highestNodeId && knownDirectoryId === local.directoryId;
+  if (recordedDirectoryId === undefined && !joinedRecently) {
     const reason = `node ${node} is not a member of this cluster`;
     return refusal(code, reason, `${reason}: it was removed, or has never joined`);
   }
-  if (recordedUid !== undefined && recordedUid !== null && recordedUid !== uid) {
-    const reason = `node ${node} has directory id ${uid}, but the cluster expects ${recordedUid}: ${DIRECTORY_REPLACED}`;
+  if (recordedDirectoryId !== undefined && recordedDirectoryId !== null && recordedDirectoryId !== directoryId) {
+    const reason = `node ${node} has directory id ${directoryId}, but the cluster expects ${recordedDirectoryId}: ${DIRECTORY_REPLACED}`;
     return refusal(
       code,
       reason,

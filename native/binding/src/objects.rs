@@ -16,7 +16,7 @@ pub struct EngineIdentity {
     pub bootstrap_id: String,
     pub node_id: u32,
     /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
-    pub uid: String,
+    pub directory_id: String,
     /// True if the node has never voted or acknowledged an entry.
     pub uninitialized: bool,
     /// 32 random hexadecimal digits, new at each start. They become the cluster id if this node
@@ -29,7 +29,7 @@ impl EngineIdentity {
         EngineIdentity {
             bootstrap_id: identity.bootstrap_id_hex(),
             node_id: identity.node_id,
-            uid: identity.uid_hex(),
+            directory_id: identity.directory_id_hex(),
             uninitialized: identity.uninitialized,
             candidate_cluster_id: Hex(&candidate_cluster_id).to_string(),
         }

@@ -18,7 +18,7 @@ pub struct EngineOptions {
     pub node_id: u32,
     /// The data directory's unique id to use when formatting, as 16 hexadecimal digits. An empty
     /// string derives it from `entropy`.
-    pub uid: String,
+    pub directory_id: String,
     /// A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
     /// string accepts the stored value, or derives one from `entropy` when formatting.
     pub bootstrap_id: String,
@@ -93,7 +93,7 @@ impl EngineOptions {
         Ok(Options {
             dir: PathBuf::from(self.dir),
             node_id: self.node_id,
-            uid: parse_uid(&self.uid)?,
+            directory_id: parse_directory_id(&self.directory_id)?,
             bootstrap_id,
             entropy: parse_entropy(&self.entropy)?,
             stepped,
@@ -121,13 +121,13 @@ impl EngineOptions {
     }
 }
 
-fn parse_uid(text: &str) -> JsResult<u64> {
+fn parse_directory_id(text: &str) -> JsResult<u64> {
     if text.is_empty() {
         return Ok(0);
     }
     let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let uid = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
-    uid.ok_or_else(|| config_error("uid must be 16 hexadecimal digits".to_owned()))
+    let directory_id = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
+    directory_id.ok_or_else(|| config_error("directoryId must be 16 hexadecimal digits".to_owned()))
 }
 
 fn parse_entropy(text: &str) -> JsResult<[u8; 32]> {

@@ -8,14 +8,14 @@ import { decodeUsersRequest, NO_RIGHTS, prefixToBytes, type UsersRequest } from 
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, hasErrorCode, type Target } from '../decoder.js';
-import { HEX_ID, jsonInTable, jsonOf, textOf, UID } from './helpers.js';
+import { HEX_ID, jsonInTable, jsonOf, textOf, DIRECTORY_ID } from './helpers.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
 const USER_TABLE: UserTable = {
   users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: HEX_ID + HEX_ID, createdAt: 1, expiresAt: 9 }] }],
   changes: [],
 };
-const REQUEST_BASE = { name: 'ann', change: UID };
+const REQUEST_BASE = { name: 'ann', change: DIRECTORY_ID };
 
 export const ACCESS: Target = {
   'users-request': decoder<UsersRequest>({

@@ -41,7 +41,7 @@ import {
   encodeLockRequests,
 } from '../../../ts/proto/txn.js';
 import { decoder, type Target } from '../decoder.js';
-import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, UID } from './helpers.js';
+import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, DIRECTORY_ID } from './helpers.js';
 
 const RANGE = { first: KEY_A, end: KEY_Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
@@ -141,7 +141,7 @@ export const CLIENT_FRAMES: Target = {
       decodeMembersRequest,
       {
         type: 'join',
-        uid: UID,
+        directoryId: DIRECTORY_ID,
         address: '[::1]:2470',
         isRetry: true,
         kind: 'stateMachine',

@@ -7,7 +7,7 @@ import { type Decoder, decoder } from '../decoder.js';
 /** 32 hex digits, the format of a cluster id. */
 export const HEX_ID = '0123456789abcdef'.repeat(2);
 /** 16 hex digits, the format of a data directory's id. */
-export const UID = HEX_ID.slice(16);
+export const DIRECTORY_ID = HEX_ID.slice(16);
 export const [KEY_A, KEY_M, KEY_Z] = [Buffer.from('a'), Buffer.from('m'), Buffer.from('z')];
 export const EMPTY = Buffer.alloc(0);
 

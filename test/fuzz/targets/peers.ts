@@ -39,7 +39,7 @@ import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
-import { afterHeader, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, UID } from './helpers.js';
+import { afterHeader, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, DIRECTORY_ID } from './helpers.js';
 
 const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
 const payloadDecoder = afterHeader(0);
@@ -153,11 +153,11 @@ export const PEERS: Target = {
   'peer-hello': peerFrameDecoder(decodePeerHello, encodePeerHello, {
     ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, term: 3, frameBytesMax: 4 },
     ...{
-      uid: UID,
-      knownUid: UID,
-      incarnation: UID,
-      knownIncarnations: [UID],
-      confirmedIncarnation: UID,
+      directoryId: DIRECTORY_ID,
+      knownDirectoryId: DIRECTORY_ID,
+      incarnation: DIRECTORY_ID,
+      knownIncarnations: [DIRECTORY_ID],
+      confirmedIncarnation: DIRECTORY_ID,
       isUninitialized: true,
       isLogDamaged: true,
     },
@@ -205,11 +205,11 @@ export const PEERS: Target = {
   },
   'group-conf': payloadDecoder(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
     ...initialConf([1]),
-    members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
+    members: new Map([[2 ** 32 + 1, { directoryId: DIRECTORY_ID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
     parent: 2,
   }),
-  'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(UID) }),
+  'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(DIRECTORY_ID) }),
   'ipc-stream': {
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],
     ...streamDecoder(readIpcMessages),
@@ -220,7 +220,7 @@ export const PEERS: Target = {
     ...payloadDecoder(decodeBatch, encodeBatch, {
       proposerId: 1,
       sequence: 2,
-      commands: [KEY_A, EMPTY, Buffer.from(UID)],
+      commands: [KEY_A, EMPTY, Buffer.from(DIRECTORY_ID)],
     }),
     isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
     allowsUnsafeNumbers: true,

@@ -55,9 +55,9 @@ test('a node that joins at the address of a crashed learner does not evict it wh
   const { peerAddress: address = '' } = (await store.runUntilDone(store.cluster.nodes())).at(-1) ?? {};
   await store.crash(learner);
   await store.runFor(2_000);
-  const joinAs = async (uid: string): Promise<number[]> => {
+  const joinAs = async (directoryId: string): Promise<number[]> => {
     const { nodes } = await store.runUntilDone(
-      store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }),
+      store.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),
     );
     return nodes.map(({ id }) => id);
   };

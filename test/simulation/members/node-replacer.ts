@@ -62,9 +62,9 @@ export class NodeReplacer {
     const conf = committedConf(sim);
     if (conf === null || this.#isRequestPending || this.isDone) return;
     const lost = this.#lostMembersOf(conf);
-    // The leader rejects joins while a member has never connected (its `uid` is null), so that member must be removed
+    // The leader rejects joins while a member has never connected (its `directoryId` is null), so that member must be removed
     // first.
-    const neverConnected = lost.find((id) => conf.members.get(id)?.uid === null);
+    const neverConnected = lost.find((id) => conf.members.get(id)?.directoryId === null);
     if (neverConnected !== undefined) this.#send({ type: 'remove', id: neverConnected });
     if (neverConnected !== undefined || this.#membershipChanger.joiningNodes.pendingCount > 0) return;
     const { initialMachines } = this.#deps;

@@ -34,7 +34,7 @@ function formatFields(fields: readonly Field[], indent = ''): string {
 function formatMembers(confHex: string): string {
   if (confHex === '') return 'not recorded';
   const labels = [...decodeGroupConf(Buffer.from(confHex, 'hex')).members].map(
-    ([id, { uid, role }]) => `${nodeOf(id)}=${uid ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
+    ([id, { directoryId, role }]) => `${nodeOf(id)}=${directoryId ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
   );
   return labels.join(', ');
 }
@@ -144,7 +144,7 @@ function formatInspected(result: InspectionResult): string {
   const header = formatFields([
     ['data directory of node', result.nodeId],
     ['bootstrap id', result.bootstrapId],
-    ['directory id', result.uid],
+    ['directory id', result.directoryId],
     ['has voted or acknowledged entries', result.uninitialized ? 'no' : 'yes'],
     ...(result.backup === undefined ? [] : [['restored or recovered from', result.backup] as const]),
   ]);

@@ -30,13 +30,13 @@ function evenVotersWarning(voters: number): string {
 }
 
 /**
- * Formats the nodes, marking the leader with `*`. `uid` is the id of a node's data directory, or null if it never
+ * Formats the nodes, marking the leader with `*`. `directoryId` is the id of a node's data directory, or null if it never
  * started.
  */
 function nodeTable(nodes: readonly NodeInfo[]): string {
   const rows = [['id', 'role', 'connected', 'client address', 'peer address']];
-  for (const { id, role, connected, address, peerAddress, leader, uid } of nodes) {
-    const state = uid === null ? 'never started' : connected ? 'yes' : 'NO';
+  for (const { id, role, connected, address, peerAddress, leader, directoryId } of nodes) {
+    const state = directoryId === null ? 'never started' : connected ? 'yes' : 'NO';
     rows.push([leader ? `${id} *` : String(id), role, state, address || '-', peerAddress || '-']);
   }
   return `${formatTable(rows).join('\n')}\n`;

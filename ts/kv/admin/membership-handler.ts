@@ -179,7 +179,7 @@ export class MembershipHandler {
     const role = members.get(id)?.role ?? 0;
     return {
       id,
-      uid: multiRaft.membership.uidOf(id) ?? null,
+      directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
       role: (role & ROLE.voter) !== 0 ? 'voter' : role === ROLE.learner ? 'learner' : 'leaving',
       address: multiRaft.clientAddressOf(id),
       peerAddress: multiRaft.membership.addressOf(id),

@@ -90,7 +90,7 @@ export class StatusCollector {
       ...(this.#isStorageClosed
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(multiRaft, stateMachine)),
-      uid: multiRaft.membership.uid,
+      directoryId: multiRaft.membership.directoryId,
       version,
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
       ...problem,
@@ -172,7 +172,7 @@ export class StatusCollector {
           id,
           address: multiRaft.membership.addressOf(id),
           connected: network.connected(id),
-          uid: multiRaft.membership.uidOf(id) ?? null,
+          directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
           ...(peerError === null ? {} : peerErrorFields(peerError)),
           ...(peerProgress === undefined
             ? {}

@@ -45,7 +45,7 @@ export interface NodeStatus {
    */
   readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
   /** The random id of the node's data directory. */
-  readonly uid: string;
+  readonly directoryId: string;
   readonly version: string;
   /** The highest feature level (the cluster version, in etcd's terms) that the node supports. */
   readonly featureLevelMax: number;
@@ -90,7 +90,7 @@ export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddres
     peerAddress,
     reachable: false,
     role: 'unreachable',
-    uid: '',
+    directoryId: '',
     version: '',
     featureLevelMax: 0,
   } as const;

@@ -55,8 +55,8 @@ export interface AdmissionOptions {
 /**
  * Decides whether this node may participate in the cluster, and which peers it accepts.
  *
- * Each connection starts with a *hello*, in which a node states its node id and its *uid*, the random id of its data
- * directory. This class compares hellos with the uids stored on this disk and with the membership of the *meta group*,
+ * Each connection starts with a *hello*, in which a node states its node id and its *directory id*, the random id of its data
+ * directory. This class compares hellos with the directory ids stored on this disk and with the membership of the *meta group*,
  * the Raft group of which every node is a member. It thus detects a disk that was wiped, copied or rolled back. A node
  * that may have lost data goes through log repair (repair.ts) before it votes again.
  */
@@ -92,10 +92,10 @@ export class Admission {
     this.#warnings = new MembershipWarnings(options.nodeId, options.logger);
     const { nodeId, initialCluster, joined, storage, build } = options;
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
-    const { uid, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
+    const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
-      ...{ id: nodeId, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
+      ...{ id: nodeId, directoryId, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
       ...{ initialNodeIds: [...initialCluster.keys()], addresses: initialCluster },
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
@@ -174,7 +174,7 @@ export class Admission {
 
   /**
    * Called when a configuration of the meta group commits.
-   * @param corrected - The peers for which this node had recorded a different uid.
+   * @param corrected - The peers for which this node had recorded a different directory id.
    */
   onConfCommitted(corrected: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
@@ -231,7 +231,7 @@ export class Admission {
    * that.
    */
   start(): void {
-    if (this.membership.durableUidOf(this.membership.id) === null && !this.membership.isInitialCluster)
+    if (this.membership.durableDirectoryIdOf(this.membership.id) === null && !this.membership.isInitialCluster)
       this.#persistence.saveMembers();
     this.syncPeers();
     this.tryAdmit();
@@ -260,8 +260,8 @@ export class Admission {
     );
   }
 
-  #checkForFormerCluster({ node, knownUid }: PeerHello): void {
-    if (knownUid === null || knownUid === this.membership.uid) return;
+  #checkForFormerCluster({ node, knownDirectoryId }: PeerHello): void {
+    if (knownDirectoryId === null || knownDirectoryId === this.membership.directoryId) return;
     this.#replacesFormerMember = true;
     this.membership.markIdentityMismatch();
     this.#onIdentityMismatch(`node ${node} belongs to a cluster that records a different data directory for this node`);
@@ -320,14 +320,14 @@ export class Admission {
       bootstrapId: storage.identity.bootstrapId,
       cluster: this.membership.clusterId,
       node: nodeId,
-      uid: this.membership.uid,
+      directoryId: this.membership.directoryId,
       to,
       clientAddress: this.clientAddress,
       labels,
       peerAddress: initialCluster.get(nodeId) ?? '',
       isUninitialized: this.membership.state !== 'member',
-      knownUid: this.membership.durableUidOf(to),
-      knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
+      knownDirectoryId: this.membership.durableDirectoryIdOf(to),
+      knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
       term: this.#options.term(),
@@ -342,26 +342,26 @@ export class Admission {
    */
   validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
     const { nodeId, storage } = this.#options;
-    const { uid, clusterId, highestNodeId } = this.membership;
+    const { directoryId, clusterId, highestNodeId } = this.membership;
     // Check this regardless of the node id that the peer expects: a wiped node that had joined has also lost its id.
     if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
-    const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
+    const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
     const { bootstrapId } = storage.identity;
     const level = this.#options.level();
-    return validateHello({ bootstrapId, clusterId, nodeId, uid, highestNodeId, level, memberUid }, peerHello, dialled);
+    return validateHello({ bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId }, peerHello, dialled);
   }
 
   onHello(hello: PeerHello): void {
     const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
-    const { clientAddress, uid, levelMax, labels, isLogDamaged } = peerHello;
-    if (this.membership.uidOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
+    const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
+    if (this.membership.directoryIdOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
     const { error: peerError } = this.peerTable.infoOf(peerHello.node);
     this.peerTable.peers.set(peerHello.node, {
       clientAddress,
       peerAddress,
-      uid,
+      directoryId,
       levelMax,
       labels,
       isRepairing: isLogDamaged,
@@ -440,7 +440,7 @@ export class Admission {
   }
 
   #onIdentityMismatch(reason: string): void {
-    this.#warnings.onIdentityMismatch(reason, this.membership.uid);
+    this.#warnings.onIdentityMismatch(reason, this.membership.directoryId);
     this.#options.onMembershipStateChange();
   }
 }

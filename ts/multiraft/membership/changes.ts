@@ -1,7 +1,7 @@
 // Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
 // replicas of a shard. All other changes apply to the meta group, whose members are the nodes of the cluster.
 //
-// A member's `uid` is the random id of its data directory. It is null for a node that has never run, and for all
+// A member's `directoryId` is the random id of its data directory. It is null for a node that has never run, and for all
 // members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member id.
 import { EraftError } from '../../base/errors.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
@@ -206,7 +206,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   if (missing.length > 0) {
     const ordinal = ordinalOf(conf.nextId);
     const learners = missing.map(
-      (node) => [makeReplicaId(node, ordinal), { uid: null, role: ROLE.learner, address: '' }] as const,
+      (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner, address: '' }] as const,
     );
     return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, ordinal + 1) };
   }
@@ -218,7 +218,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   // anything.
   const connectedCount = replicas.filter((id) => view.isConnected(id)).length;
   if (!ready || 2 * connectedCount <= replicas.length) return null;
-  const members = replicas.map((id) => [id, { uid: null, role: ROLE.voter, address: '' }] as const);
+  const members = replicas.map((id) => [id, { directoryId: null, role: ROLE.voter, address: '' }] as const);
   return { ...conf, members: new Map(members), voters: replicas.length };
 }
 
@@ -237,13 +237,13 @@ function applyDrop(conf: GroupConf, replica: ReplicaId): GroupConf {
 }
 
 function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): GroupConf {
-  const { uid, address, isRetry = false } = joiningNode;
+  const { directoryId, address, isRetry = false } = joiningNode;
   const members = [...conf.members];
-  if (members.some(([id, member]) => member.uid === uid && id === (joiningNode.id ?? id))) return conf;
+  if (members.some(([id, member]) => member.directoryId === directoryId && id === (joiningNode.id ?? id))) return conf;
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
-  const neverStarted = members.find(([, member]) => member.uid === null);
+  const neverStarted = members.find(([, member]) => member.directoryId === null);
   if (neverStarted !== undefined) {
     const reason = `node ${neverStarted[0]} of the initial cluster has never run. Start it, or remove it (eraft node remove ${neverStarted[0]})`;
     throw new EraftError('ERAFT_UNAVAILABLE', `no node can join yet: ${reason}`);
@@ -260,7 +260,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
     );
   const id = Math.max(conf.nextId, ...members.map(([memberId]) => memberId + 1));
   if (joiningNode.id !== undefined && joiningNode.id !== id) throw wrongJoinIdError(conf, joiningNode.id, id);
-  const member: Member = { uid, role: ROLE.learner, address };
+  const member: Member = { directoryId, role: ROLE.learner, address };
   return { ...conf, members: new Map([...kept, [id, member]]), nextId: id + 1 };
 }
 
@@ -348,7 +348,7 @@ function checkReplaceArguments(
  * least once.
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
-  const neverStarted = [...conf.members].filter(([, { uid }]) => uid === null).map(([id]) => id);
+  const neverStarted = [...conf.members].filter(([, { directoryId }]) => directoryId === null).map(([id]) => id);
   const [first] = neverStarted.filter((id) => members.has(id));
   if (first !== undefined) {
     const explanation = `nodes ${neverStarted.join(' and ')} have never run, so none of them can be removed first`;

@@ -1,7 +1,7 @@
 // Detects that a node's data directory was replaced by an older copy. An *incarnation* is one start of a data
 // directory, identified by a random id. Nodes exchange these ids in the *hello*, the handshake message of a connection.
-// A *uid* is the permanent random id of a data directory.
-import { KNOWN_INCARNATIONS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
+// A *directory id* is the permanent random id of a data directory.
+import { KNOWN_INCARNATIONS_MAX, type PeerHello, type DirectoryId } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
@@ -11,7 +11,7 @@ const NO_INCARNATION = '0'.repeat(16);
 const RECOVERED_MAX = 1024;
 
 interface PeerIncarnations {
-  readonly uid: Uid;
+  readonly directoryId: DirectoryId;
   /** Oldest first. */
   readonly incarnations: readonly string[];
 }
@@ -40,7 +40,7 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 // under repair would wait for each other.
 //
 // Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
-//          uid.
+//          directory id.
 // Tested:  test/multiraft/incarnations.test.ts, test/embed/data-dir.test.ts, and the simulator's rollback faults
 //
 // A rollback is not detected in the following cases, so copies must never be used (docs/operations.md):
@@ -70,10 +70,10 @@ export class Incarnations {
     this.#recovered = new Set(saved.recovered);
   }
 
-  /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `uid`. */
-  incarnationsOf(id: ReplicaId, uid: Uid | null): readonly string[] {
+  /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `directoryId`. */
+  incarnationsOf(id: ReplicaId, directoryId: DirectoryId | null): readonly string[] {
     const peer = this.#peers.get(id);
-    return peer !== undefined && peer.uid === uid ? peer.incarnations : [];
+    return peer !== undefined && peer.directoryId === directoryId ? peer.incarnations : [];
   }
 
   /**
@@ -102,12 +102,12 @@ export class Incarnations {
   }
 
   /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
-  onHello({ node, uid, incarnation: peerIncarnation, knownIncarnations, confirmedIncarnation }: PeerHello): string {
+  onHello({ node, directoryId, incarnation: peerIncarnation, knownIncarnations, confirmedIncarnation }: PeerHello): string {
     const peer = this.#peers.get(node);
-    const previous = peer?.uid === uid ? peer.incarnations : [];
+    const previous = peer?.directoryId === directoryId ? peer.incarnations : [];
     const last = previous.at(-1);
     if (last === undefined || (last === confirmedIncarnation && last !== peerIncarnation)) {
-      this.#peers.set(node, { uid, incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX) });
+      this.#peers.set(node, { directoryId, incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX) });
       this.#save();
     }
     const incarnation = knownIncarnations.at(-1);

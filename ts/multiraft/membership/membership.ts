@@ -1,6 +1,6 @@
 // The nodes of the cluster, as this node knows them. They are the members of the meta group, the Raft group that stores
-// the cluster's metadata. Each member is identified by its node id and its *uid*, the random id of its data directory.
-// Nodes learn each other's uids from the *hello*, the handshake message of a connection.
+// the cluster's metadata. Each member is identified by its node id and its *directory id*, the random id of its data directory.
+// Nodes learn each other's directory ids from the *hello*, the handshake message of a connection.
 import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
@@ -10,7 +10,7 @@ import {
   type Member,
   ROLE,
 } from '../../proto/group-conf.js';
-import type { PeerHello, Uid } from '../../proto/peer-hello.js';
+import type { PeerHello, DirectoryId } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { nextFeatureLevel } from './feature-level.js';
 import type { KnownMembers } from './recovery-quorum.js';
@@ -24,7 +24,7 @@ export type MembershipState =
 
 export interface MembershipInit {
   readonly id: ReplicaId;
-  readonly uid: Uid;
+  readonly directoryId: DirectoryId;
   /** The peer addresses from this node's options. */
   readonly addresses: ReadonlyMap<ReplicaId, string>;
   readonly isUninitialized: boolean;
@@ -44,36 +44,36 @@ export interface MembershipInit {
 // SAFETY: a node's disk is wiped, and the node restarts with its old id.
 //
 // Claim:   a node that may have forgotten a vote or an acknowledgement neither votes nor acknowledges.
-// Why:     a data directory gets a random id (uid) when it is created, and is durably marked as initialized before its
+// Why:     a data directory gets a random id (directory id) when it is created, and is durably marked as initialized before its
 //          first vote or acknowledgement. Until then, its Raft cores neither receive nor send messages. An
 //          uninitialized node becomes a member once `requiredConfirmations` = n - quorum + 1 = ceil(n / 2) peers have
-//          confirmed that they durably record its uid for its node id. Each peer records one uid per node id: the first
+//          confirmed that they durably record its directory id for its node id. Each peer records one directory id per node id: the first
 //          that it saw, or the one in a committed configuration.
 //
-// Suppose that a node with uid A was admitted, is wiped, and returns with uid B. A was recorded by ceil(n / 2) of the n
+// Suppose that a node with directory id A was admitted, is wiped, and returns with directory id B. A was recorded by ceil(n / 2) of the n
 // - 1 peers, and B needs as many. Since 2 · ceil(n / 2) > n - 1, the two sets overlap, and a peer in the overlap
 // refuses B. So B is never admitted. The overlap has at least 2 · ceil(n / 2) - (n - 1) peers, so for odd n above 3 the
 // argument survives one more wiped disk.
 //
-// Configuration entries spread uids to nodes that never saw A. A leader includes a uid only if that node has reported
-// itself as initialized, and thus passed the check above, so no configuration names B. A committed uid overrides a
+// Configuration entries spread directory ids to nodes that never saw A. A leader includes a directory id only if that node has reported
+// itself as initialized, and thus passed the check above, so no configuration names B. A committed directory id overrides a
 // locally recorded one, which may belong to a directory that was never admitted.
 //
-// A snapshot carries all uids that its creator recorded. The receiver takes a uid from it only for nodes that it has
+// A snapshot carries all directory ids that its creator recorded. The receiver takes a directory id from it only for nodes that it has
 // none for (`adoptSnapshotConf`), as if it had seen them itself. A peer that records A keeps A, so B gains nothing.
 //
-// After the first membership change (`nextId` is not zero), each member is named with its uid in a committed
+// After the first membership change (`nextId` is not zero), each member is named with its directory id in a committed
 // configuration, and ids are never reused. A wiped node is then refused, and must join under a new id.
 //
 // Confirmation by an established leader alone is deliberately not accepted. Such a leader implies that n - quorum + 1
 // peers are up and can confirm anyway, and it would require copying the leader's log before the first vote.
 //
-// Assumes: a peer confirms only uids that are durable (`durableUidOf`). A uid that contradicts the recorded one is
+// Assumes: a peer confirms only directory ids that are durable (`durableDirectoryIdOf`). A directory id that contradicts the recorded one is
 //          refused in the handshake (ts/transport/handshake.ts), so no message of that node reaches a Raft core.
 // Tested:  test/multiraft/membership.test.ts, test/kv/wiped-disk.test.ts
 export class Membership {
   readonly id: ReplicaId;
-  readonly uid: Uid;
+  readonly directoryId: DirectoryId;
   readonly build: Build;
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
   /**
@@ -84,14 +84,14 @@ export class Membership {
   clusterId = '';
   /** The log index of the last adopted configuration. */
   index: number;
-  // The committed configuration, with missing uids filled in from the hellos that this node has received.
+  // The committed configuration, with missing directory ids filled in from the hellos that this node has received.
   #conf: GroupConf;
-  readonly #durableUids: Map<ReplicaId, Uid | null>;
+  readonly #durableDirectoryIds: Map<ReplicaId, DirectoryId | null>;
   // Peers that have reported themselves as initialized since this process started.
   readonly #initializedPeers = new Map<ReplicaId, PeerHello>();
-  // Nodes whose uid is in a configuration committed since this node last became leader.
-  readonly #publishedUids = new Set<ReplicaId>();
-  /** The peers that have confirmed that they durably record this node's uid. */
+  // Nodes whose directory id is in a configuration committed since this node last became leader.
+  readonly #publishedDirectoryIds = new Set<ReplicaId>();
+  /** The peers that have confirmed that they durably record this node's directory id. */
   readonly #confirmations = new Set<ReplicaId>();
   /**
    * Peers that are repairing a damaged log, and so may have lost configuration entries. The value identifies the peer's
@@ -103,14 +103,14 @@ export class Membership {
 
   constructor(init: MembershipInit) {
     this.id = init.id;
-    this.uid = init.uid;
+    this.directoryId = init.directoryId;
     this.build = init.build;
     this.#addresses = init.addresses;
     this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
     const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? startingConf : decodeGroupConf(init.savedConf);
-    this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
+    this.#durableDirectoryIds = new Map(init.savedConf === undefined ? [] : directoryIdsOf(this.#conf));
     this.#state = init.isUninitialized ? 'uninitialized' : 'member';
     this.#updateOwnState();
   }
@@ -152,7 +152,7 @@ export class Membership {
     return { members: this.ids, nextId: this.#conf.nextId };
   }
 
-  /** The number of peers that must have recorded this node's uid before it may participate. */
+  /** The number of peers that must have recorded this node's directory id before it may participate. */
   get requiredConfirmations(): number {
     const n = this.#conf.members.size;
     return n === 1 || !this.isInitialCluster ? 0 : n - (Math.floor(n / 2) + 1) + 1;
@@ -162,10 +162,10 @@ export class Membership {
     return this.#confirmations.size;
   }
 
-  /** Returns a member's uid, null if that is not known yet, or undefined if `id` is not a member. */
-  uidOf(id: ReplicaId): Uid | null | undefined {
+  /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
+  directoryIdOf(id: ReplicaId): DirectoryId | null | undefined {
     const member = this.#conf.members.get(id);
-    return id === this.id && member !== undefined ? this.uid : member?.uid;
+    return id === this.id && member !== undefined ? this.directoryId : member?.directoryId;
   }
 
   /** Returns a node's most likely peer address, or an empty string if none is known. */
@@ -186,25 +186,25 @@ export class Membership {
     return [...new Set(known.filter((address) => address !== ''))];
   }
 
-  /** Returns the uid that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
-  durableUidOf(id: ReplicaId): Uid | null {
-    return this.#durableUids.get(id) ?? null;
+  /** Returns the directory id that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
+  durableDirectoryIdOf(id: ReplicaId): DirectoryId | null {
+    return this.#durableDirectoryIds.get(id) ?? null;
   }
 
   /** Processes an accepted hello. Returns true if the configuration has changed and must be saved. */
   onHello(hello: PeerHello): boolean {
-    const { node, uid } = hello;
+    const { node, directoryId } = hello;
     const member = this.#conf.members.get(node);
     if (member === undefined) return false;
-    if (hello.knownUid === this.uid) this.#confirmations.add(node);
+    if (hello.knownDirectoryId === this.directoryId) this.#confirmations.add(node);
     if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
     if (!hello.isLogDamaged) this.#repairingPeers.delete(node);
     else if (this.#repairingPeers.get(node) !== hello.incarnation) {
       this.#repairingPeers.set(node, hello.incarnation);
       this.#mustRepublishConf = true;
     }
-    if (member.uid !== null) return false;
-    this.#setMember(node, { ...member, uid });
+    if (member.directoryId !== null) return false;
+    this.#setMember(node, { ...member, directoryId });
     return true;
   }
 
@@ -214,7 +214,7 @@ export class Membership {
       this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#hasIdentityMismatch);
     const isKnown = this.isInitialCluster
       ? this.#confirmations.size >= this.requiredConfirmations
-      : this.durableUidOf(this.id) === this.uid;
+      : this.durableDirectoryIdOf(this.id) === this.directoryId;
     return awaitsAdmission && isKnown;
   }
 
@@ -223,7 +223,7 @@ export class Membership {
   }
 
   /**
-   * Called when a peer records a different uid for this node. Enough confirmations from other peers can still admit it.
+   * Called when a peer records a different directory id for this node. Enough confirmations from other peers can still admit it.
    */
   markIdentityMismatch(): void {
     if (this.#state === 'uninitialized') this.#state = 'identityMismatch';
@@ -234,19 +234,19 @@ export class Membership {
     return encodeGroupConf(this.#conf);
   }
 
-  /** Called when `bytes` are durable. Returns true if a durable uid has changed, so that hellos must be sent again. */
+  /** Called when `bytes` are durable. Returns true if a durable directory id has changed, so that hellos must be sent again. */
   onSaved(bytes: Uint8Array): boolean {
     let changed = false;
-    for (const [id, uid] of uidsOf(decodeGroupConf(bytes))) {
-      if (this.#durableUids.get(id) !== uid) changed = true;
-      this.#durableUids.set(id, uid);
+    for (const [id, directoryId] of directoryIdsOf(decodeGroupConf(bytes))) {
+      if (this.#durableDirectoryIds.get(id) !== directoryId) changed = true;
+      this.#durableDirectoryIds.set(id, directoryId);
     }
     return changed;
   }
 
-  /** Makes the new leader publish all uids again, because earlier leaders may not have reached every node. */
+  /** Makes the new leader publish all directory ids again, because earlier leaders may not have reached every node. */
   onBecomeLeader(): void {
-    this.#publishedUids.clear();
+    this.#publishedDirectoryIds.clear();
     this.#mustRepublishConf = this.#repairingPeers.size > 0;
   }
 
@@ -255,7 +255,7 @@ export class Membership {
   }
 
   /**
-   * Returns a configuration with the uids and addresses that this leader has verified, and the highest feature level
+   * Returns a configuration with the directory ids and addresses that this leader has verified, and the highest feature level
    * that all members support. Returns null if there is nothing new to publish.
    *
    * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
@@ -267,12 +267,12 @@ export class Membership {
     for (const [id, { address }] of this.#conf.members) {
       hasUpdate ||=
         this.#currentAddress(id) !== address ||
-        (this.isInitialCluster && !this.#publishedUids.has(id) && this.#currentUid(id) !== null);
+        (this.isInitialCluster && !this.#publishedDirectoryIds.has(id) && this.#currentDirectoryId(id) !== null);
     }
     if (!hasUpdate) return null; // the common case
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
       id,
-      { ...member, uid: this.isInitialCluster ? this.#currentUid(id) : member.uid, address: this.#currentAddress(id) },
+      { ...member, directoryId: this.isInitialCluster ? this.#currentDirectoryId(id) : member.directoryId, address: this.#currentAddress(id) },
     ]);
     return { ...this.#conf, members: new Map(members), level };
   }
@@ -285,25 +285,25 @@ export class Membership {
     );
   }
 
-  #currentUid(id: ReplicaId): Member['uid'] {
-    return id === this.id ? this.uid : (this.#initializedPeers.get(id)?.uid ?? null);
+  #currentDirectoryId(id: ReplicaId): Member['directoryId'] {
+    return id === this.id ? this.directoryId : (this.#initializedPeers.get(id)?.directoryId ?? null);
   }
 
   /**
    * Adopts the committed configuration at `index`. Ignores older ones, which a newly joined node sees while catching
    * up.
    *
-   * @returns The peers whose recorded uid has changed. The caller must disconnect them.
+   * @returns The peers whose recorded directory id has changed. The caller must disconnect them.
    */
   adopt(conf: GroupConf, index: number): ReplicaId[] {
     if (index <= this.index) return [];
     this.index = index;
     const corrected: ReplicaId[] = [];
     const members = [...conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
-      const previousUid = this.#conf.members.get(id)?.uid ?? null;
-      if (member.uid === null) return [id, { ...member, uid: previousUid }];
-      if (previousUid !== null && previousUid !== member.uid) corrected.push(id);
-      this.#publishedUids.add(id);
+      const previousDirectoryId = this.#conf.members.get(id)?.directoryId ?? null;
+      if (member.directoryId === null) return [id, { ...member, directoryId: previousDirectoryId }];
+      if (previousDirectoryId !== null && previousDirectoryId !== member.directoryId) corrected.push(id);
+      this.#publishedDirectoryIds.add(id);
       return [id, member];
     });
     this.#conf = { ...conf, members: new Map(members) };
@@ -311,7 +311,7 @@ export class Membership {
     return corrected.filter((id) => id !== this.id);
   }
 
-  /** Adopts the configuration of a snapshot. In the initial cluster, uids that are already recorded here are kept. */
+  /** Adopts the configuration of a snapshot. In the initial cluster, directory ids that are already recorded here are kept. */
   adoptSnapshotConf(conf: GroupConf, index: number): void {
     this.index = index;
     this.#conf = this.#mergeSnapshotConf(conf);
@@ -326,8 +326,8 @@ export class Membership {
   #mergeSnapshotConf(conf: GroupConf): GroupConf {
     if (conf.nextId !== 0) return conf;
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
-      const uid = member.uid ?? conf.members.get(id)?.uid ?? null;
-      return [id, { ...member, uid }];
+      const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;
+      return [id, { ...member, directoryId }];
     });
     const { voters, level, splitLimits } = conf;
     return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
@@ -343,13 +343,13 @@ export class Membership {
     else if (this.#hasIdentityMismatch) this.#state = 'identityMismatch';
   }
 
-  /** True if the configuration has a different uid for this node, or does not list it. */
+  /** True if the configuration has a different directory id for this node, or does not list it. */
   get #hasIdentityMismatch(): boolean {
     const own = this.#conf.members.get(this.id);
-    return own === undefined || (own.uid !== null && own.uid !== this.uid);
+    return own === undefined || (own.directoryId !== null && own.directoryId !== this.directoryId);
   }
 }
 
-function uidsOf({ members }: GroupConf): (readonly [ReplicaId, Uid | null])[] {
-  return [...members].map(([id, { uid }]) => [id, uid]);
+function directoryIdsOf({ members }: GroupConf): (readonly [ReplicaId, DirectoryId | null])[] {
+  return [...members].map(([id, { directoryId }]) => [id, directoryId]);
 }

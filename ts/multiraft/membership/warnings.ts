@@ -1,6 +1,6 @@
 import type { Logger } from '../../base/logger.js';
 import { confStateOf } from '../../proto/group-conf.js';
-import type { Uid } from '../../proto/peer-hello.js';
+import type { DirectoryId } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerTable } from '../peers/peer-table.js';
 import type { Membership } from './membership.js';
@@ -63,12 +63,12 @@ export class MembershipWarnings {
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
 
-  /** Called when the cluster has recorded another id than `uid` for this node's data directory. */
-  onIdentityMismatch(reason: string, uid: Uid): void {
+  /** Called when the cluster has recorded another id than `directoryId` for this node's data directory. */
+  onIdentityMismatch(reason: string, directoryId: DirectoryId): void {
     this.#exclusionWarning =
       `node ${this.#nodeId} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
       'restore the original directory, or join as a new node (--join)';
-    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_IDENTITY_MISMATCH', uid });
+    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_IDENTITY_MISMATCH', directoryId });
   }
 
   /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */

@@ -5,7 +5,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerError } from '../../transport/peer-error.js';
 
 const UNKNOWN_PEER: PeerInfo = {
-  ...{ clientAddress: '', labels: {}, peerAddress: '', uid: '', levelMax: 0 },
+  ...{ clientAddress: '', labels: {}, peerAddress: '', directoryId: '', levelMax: 0 },
   ...{ isRepairing: false, error: null },
 };
 
@@ -15,7 +15,7 @@ export interface PeerInfo {
   labels: Labels;
   peerAddress: string;
   /** The random id of the peer's data directory. */
-  uid: string;
+  directoryId: string;
   /**
    * The highest feature level (version of replicated behaviour) that the peer supports, or zero if it has not sent a
    * hello.

@@ -63,7 +63,7 @@ export class SplitTracker {
  * Returns the first configuration of a split child. It has the same replicas as the parent at the time of the split.
  */
 export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
-  const members = [...conf.members].map(([id, { role }]) => [id, { uid: null, role, address: '' }] as const);
+  const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role, address: '' }] as const);
   return {
     ...conf,
     members: new Map(members),

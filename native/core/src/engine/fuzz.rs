@@ -69,7 +69,7 @@ fn sample_identities() -> Samples {
         Identity {
             bootstrap_id: [1; 16],
             node_id: 2,
-            uid: 3,
+            directory_id: 3,
             uninitialized: true,
             origin_id: [4; 16],
         }

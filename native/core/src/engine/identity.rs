@@ -3,11 +3,11 @@
 //!
 //! ```text
 //! 0       8         12        16             32    40              41     44          60
-//! | magic | version | node id | bootstrap id | uid | uninitialized | zero | origin id | crc32c |
+//! | magic | version | node id | bootstrap id | directory_id | uninitialized | zero | origin id | crc32c |
 //! ```
 //! 64 bytes, little-endian. `crc32c` covers all preceding bytes.
 //!
-//! - `uid`, the directory id, is random, so peers can detect a directory that was emptied and
+//! - `directory_id`, the directory id, is random, so peers can detect a directory that was emptied and
 //!   formatted again.
 //! - `uninitialized` is set until the node is about to vote or acknowledge an entry for the first
 //!   time.
@@ -47,7 +47,7 @@ pub struct Identity {
     /// Equal on all nodes that may bootstrap a cluster together.
     pub bootstrap_id: [u8; 16],
     pub node_id: u32,
-    pub uid: u64,
+    pub directory_id: u64,
     pub uninitialized: bool,
     /// The id of the backup snapshot or unsafe recovery that created the directory. All zeros if
     /// the directory started empty.
@@ -82,8 +82,8 @@ impl Identity {
         Hex(&self.bootstrap_id).to_string()
     }
 
-    pub fn uid_hex(&self) -> String {
-        format!("{:016x}", self.uid)
+    pub fn directory_id_hex(&self) -> String {
+        format!("{:016x}", self.directory_id)
     }
 
     pub fn encode(&self) -> [u8; IDENTITY_BYTES] {
@@ -92,7 +92,7 @@ impl Identity {
         bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
         bytes[12..16].copy_from_slice(&self.node_id.to_le_bytes());
         bytes[16..32].copy_from_slice(&self.bootstrap_id);
-        bytes[32..40].copy_from_slice(&self.uid.to_le_bytes());
+        bytes[32..40].copy_from_slice(&self.directory_id.to_le_bytes());
         bytes[40] = u8::from(self.uninitialized);
         bytes[44..60].copy_from_slice(&self.origin_id);
         let checksum = crc32c::crc32c(&bytes[..60]);
@@ -139,7 +139,7 @@ impl Identity {
         Ok(Identity {
             bootstrap_id: bytes[16..32].try_into().expect("16 bytes"),
             node_id: u32_at(bytes, 12),
-            uid: u64::from_le_bytes(bytes[32..40].try_into().expect("8 bytes")),
+            directory_id: u64::from_le_bytes(bytes[32..40].try_into().expect("8 bytes")),
             uninitialized: bytes[40] != 0,
             origin_id: bytes[44..60].try_into().expect("16 bytes"),
         })

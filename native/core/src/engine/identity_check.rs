@@ -81,7 +81,7 @@ pub(super) fn load_or_create_identity(
     let identity = Identity {
         bootstrap_id: options.bootstrap_id.unwrap_or_else(|| options.random_id()),
         node_id: options.node_id,
-        uid: options.new_uid(),
+        directory_id: options.new_directory_id(),
         uninitialized: true,
         origin_id: [0; 16],
     };

@@ -195,7 +195,7 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
         object
             .string_field("bootstrapId", &identity.bootstrap_id_hex())
             .raw_field("nodeId", identity.node_id)
-            .string_field("uid", &identity.uid_hex())
+            .string_field("directoryId", &identity.directory_id_hex())
             .raw_field("uninitialized", identity.uninitialized);
         if identity.origin_id != [0; 16] {
             object.string_field("backup", &Hex(&identity.origin_id).to_string());

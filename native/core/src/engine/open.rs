@@ -227,7 +227,7 @@ pub(super) fn open_store(
     let mut owner = Vec::with_capacity(28);
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());
-    owner.extend_from_slice(&identity.uid.to_le_bytes());
+    owner.extend_from_slice(&identity.directory_id.to_le_bytes());
     Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, &e))
 }
 

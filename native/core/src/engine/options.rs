@@ -14,7 +14,7 @@ pub struct Options {
     pub node_id: u32,
     /// The directory id (a random id that distinguishes this data directory from all others) to use
     /// when formatting. Zero derives it from `entropy`.
-    pub uid: u64,
+    pub directory_id: u64,
     /// A hash of the cluster name and the initial cluster. `None` accepts the stored value, or
     /// derives one from `entropy` when formatting.
     pub bootstrap_id: Option<[u8; 16]>,
@@ -73,10 +73,10 @@ impl Options {
 
     /// Returns the directory id for a directory that is being formatted. Never 0, which means "no
     /// id".
-    pub(crate) fn new_uid(&self) -> u64 {
-        match self.uid {
+    pub(crate) fn new_directory_id(&self) -> u64 {
+        match self.directory_id {
             0 => self.entropy_u64(16).max(1),
-            uid => uid,
+            directory_id => directory_id,
         }
     }
 

@@ -151,7 +151,7 @@ pub(super) fn create_cluster_dir(
     let identity = Identity {
         bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin_id),
         node_id: options.node_id,
-        uid: options.new_uid(),
+        directory_id: options.new_directory_id(),
         uninitialized: true,
         origin_id,
     };

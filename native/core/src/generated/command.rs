@@ -2620,7 +2620,7 @@ pub enum MemberOffset {}
 /// One member of a group.
 ///
 /// id: the replica id. Its lower 32 bits are the node id.
-/// uid: the id of the node's data directory, or 0 if none has been recorded yet.
+/// directory id: the id of the node's data directory, or 0 if none has been recorded yet.
 /// role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
 /// address: the node's peer address. If it is empty, each peer uses the address from its own options.
 pub struct Member<'a> {
@@ -2637,7 +2637,7 @@ impl<'a> ::flatbuffers::Follow<'a> for Member<'a> {
 
 impl<'a> Member<'a> {
   pub const VT_ID: ::flatbuffers::VOffsetT = 4;
-  pub const VT_UID: ::flatbuffers::VOffsetT = 6;
+  pub const VT_DIRECTORY_ID: ::flatbuffers::VOffsetT = 6;
   pub const VT_ROLE: ::flatbuffers::VOffsetT = 8;
   pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 10;
 
@@ -2651,7 +2651,7 @@ impl<'a> Member<'a> {
     args: &'args MemberArgs<'args>
   ) -> ::flatbuffers::WIPOffset<Member<'bldr>> {
     let mut builder = MemberBuilder::new(_fbb);
-    builder.add_uid(args.uid);
+    builder.add_directory_id(args.directory_id);
     builder.add_id(args.id);
     if let Some(x) = args.address { builder.add_address(x); }
     builder.add_role(args.role);
@@ -2667,11 +2667,11 @@ impl<'a> Member<'a> {
     unsafe { self._tab.get::<u64>(Member::VT_ID, Some(0)).unwrap()}
   }
   #[inline]
-  pub fn uid(&self) -> u64 {
+  pub fn directory_id(&self) -> u64 {
     // Safety:
     // Created from valid Table for this object
     // which contains a valid value in this slot
-    unsafe { self._tab.get::<u64>(Member::VT_UID, Some(0)).unwrap()}
+    unsafe { self._tab.get::<u64>(Member::VT_DIRECTORY_ID, Some(0)).unwrap()}
   }
   #[inline]
   pub fn role(&self) -> u8 {
@@ -2696,7 +2696,7 @@ impl ::flatbuffers::Verifiable for Member<'_> {
   ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
     v.visit_table(pos)?
      .visit_field::<u64>("id", Self::VT_ID, false)?
-     .visit_field::<u64>("uid", Self::VT_UID, false)?
+     .visit_field::<u64>("directory_id", Self::VT_DIRECTORY_ID, false)?
      .visit_field::<u8>("role", Self::VT_ROLE, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("address", Self::VT_ADDRESS, false)?
      .finish();
@@ -2705,7 +2705,7 @@ impl ::flatbuffers::Verifiable for Member<'_> {
 }
 pub struct MemberArgs<'a> {
     pub id: u64,
-    pub uid: u64,
+    pub directory_id: u64,
     pub role: u8,
     pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
 }
@@ -2714,7 +2714,7 @@ impl<'a> Default for MemberArgs<'a> {
   fn default() -> Self {
     MemberArgs {
       id: 0,
-      uid: 0,
+      directory_id: 0,
       role: 1,
       address: None,
     }
@@ -2731,8 +2731,8 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MemberBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u64>(Member::VT_ID, id, 0);
   }
   #[inline]
-  pub fn add_uid(&mut self, uid: u64) {
-    self.fbb_.push_slot::<u64>(Member::VT_UID, uid, 0);
+  pub fn add_directory_id(&mut self, directory_id: u64) {
+    self.fbb_.push_slot::<u64>(Member::VT_DIRECTORY_ID, directory_id, 0);
   }
   #[inline]
   pub fn add_role(&mut self, role: u8) {
@@ -2761,7 +2761,7 @@ impl ::core::fmt::Debug for Member<'_> {
   fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
     let mut ds = f.debug_struct("Member");
       ds.field("id", &self.id());
-      ds.field("uid", &self.uid());
+      ds.field("directory_id", &self.directory_id());
       ds.field("role", &self.role());
       ds.field("address", &self.address());
       ds.finish()

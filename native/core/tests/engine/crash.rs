@@ -14,7 +14,7 @@ use crate::support::engines::*;
 /// The submissions that the script made, and the progress that the engine reported.
 #[derive(Default)]
 struct Observed {
-    uid: Option<u64>,
+    directory_id: Option<u64>,
     /// True once `mark_initialized` has returned.
     member_known: bool,
     term: u64,
@@ -100,7 +100,7 @@ fn step_until_idle(handle: &EngineHandle, observed: &mut Observed) -> Result<(),
 /// Runs the script on an empty disk. Returns early with an error if the disk fails.
 fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
     let handle = open(small_options(name))?;
-    observed.uid = Some(handle.identity()?.uid);
+    observed.directory_id = Some(handle.identity()?.directory_id);
     let mut log = LogBuilder::default();
     handle.mark_initialized()?;
     observed.member_known = true;
@@ -139,8 +139,8 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
 fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     let handle = open(small_options(name)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     let identity = handle.identity().unwrap();
-    if let Some(uid) = observed.uid {
-        assert_eq!(identity.uid, uid, "the directory id changed, seed {seed}");
+    if let Some(directory_id) = observed.directory_id {
+        assert_eq!(identity.directory_id, directory_id, "the directory id changed, seed {seed}");
     }
     assert!(
         !observed.member_known || !identity.uninitialized,
@@ -271,7 +271,7 @@ fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
         let name = disk_name("between");
         let handle = open(small_options(&name)).unwrap();
         let mut observed = Observed {
-            uid: Some(handle.identity().unwrap().uid),
+            directory_id: Some(handle.identity().unwrap().directory_id),
             ..Observed::default()
         };
         let mut log = LogBuilder::default();

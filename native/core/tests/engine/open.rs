@@ -56,7 +56,7 @@ fn a_directory_is_initialized_once_and_keeps_its_identity() {
     })
     .unwrap();
     let second = reopened.identity().unwrap();
-    assert_eq!(second.uid, first.uid);
+    assert_eq!(second.directory_id, first.directory_id);
     assert!(!second.uninitialized);
     let group = &reopened.recovered()[0];
     assert_eq!((group.log.last_index, group.applied.index), (10, 10));

@@ -345,7 +345,7 @@ fn inspect_reports_the_contents_without_changing_any_file() {
     );
     let report = inspect_files(&data).unwrap();
     for expected in [
-        r#"{"kind":"data","bootstrapId":"07070707070707070707070707070707","nodeId":1,"uid":""#,
+        r#"{"kind":"data","bootstrapId":"07070707070707070707070707070707","nodeId":1,"directoryId":""#,
         r#","log":{"kind":"log","#,
         r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","start":"","end":"","system":false,"keys":9,"sessions":1,"#,
         r#""snapshots":[{"kind":"snapshot","#,

@@ -88,7 +88,7 @@ fn recovery_applies_the_whole_log_and_preserves_the_old_data() {
     let identity = handle.identity().unwrap();
     assert_eq!((identity.node_id, identity.uninitialized), (1, true));
     assert_ne!(identity.bootstrap_id, old.1.bootstrap_id);
-    assert_ne!(identity.uid, old.1.uid);
+    assert_ne!(identity.directory_id, old.1.directory_id);
     let group = handle.recovered()[0].clone();
     assert_eq!((group.log.compacted_index, group.log.last_index), (3, 3));
     assert_eq!(group.log.conf, Some((3, b"alone".to_vec())));

@@ -24,7 +24,7 @@ pub fn options(dir: &Path, memory: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
         node_id: 1,
-        uid: 0,
+        directory_id: 0,
         bootstrap_id: Some([7; 16]),
         entropy: [3; 32],
         stepped: true,

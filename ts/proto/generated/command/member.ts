@@ -8,7 +8,7 @@ import * as flatbuffers from 'flatbuffers';
  * One member of a group.
  *
  * id: the replica id. Its lower 32 bits are the node id.
- * uid: the id of the node's data directory, or 0 if none has been recorded yet.
+ * directory id: the id of the node's data directory, or 0 if none has been recorded yet.
  * role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
  * address: the node's peer address. If it is empty, each peer uses the address from its own options.
  */
@@ -35,7 +35,7 @@ id():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
-uid():bigint {
+directoryId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 6);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -60,8 +60,8 @@ static addId(builder:flatbuffers.Builder, id:bigint) {
   builder.addFieldInt64(0, id, BigInt('0'));
 }
 
-static addUid(builder:flatbuffers.Builder, uid:bigint) {
-  builder.addFieldInt64(1, uid, BigInt('0'));
+static addDirectoryId(builder:flatbuffers.Builder, directoryId:bigint) {
+  builder.addFieldInt64(1, directoryId, BigInt('0'));
 }
 
 static addRole(builder:flatbuffers.Builder, role:number) {
@@ -77,10 +77,10 @@ static endMember(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createMember(builder:flatbuffers.Builder, id:bigint, uid:bigint, role:number, addressOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createMember(builder:flatbuffers.Builder, id:bigint, directoryId:bigint, role:number, addressOffset:flatbuffers.Offset):flatbuffers.Offset {
   Member.startMember(builder);
   Member.addId(builder, id);
-  Member.addUid(builder, uid);
+  Member.addDirectoryId(builder, directoryId);
   Member.addRole(builder, role);
   Member.addAddress(builder, addressOffset);
   return Member.endMember(builder);

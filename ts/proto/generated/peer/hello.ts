@@ -49,7 +49,7 @@ node():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
-uid():bigint {
+directoryId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 12);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -78,7 +78,7 @@ uninitialized():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
-knownUid():bigint {
+knownDirectoryId():bigint {
   const offset = this.bb!.__offset(this.bb_pos, 22);
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
@@ -169,8 +169,8 @@ static addNode(builder:flatbuffers.Builder, node:number) {
   builder.addFieldInt32(3, node, 0);
 }
 
-static addUid(builder:flatbuffers.Builder, uid:bigint) {
-  builder.addFieldInt64(4, uid, BigInt('0'));
+static addDirectoryId(builder:flatbuffers.Builder, directoryId:bigint) {
+  builder.addFieldInt64(4, directoryId, BigInt('0'));
 }
 
 static addTo(builder:flatbuffers.Builder, to:number) {
@@ -189,8 +189,8 @@ static addUninitialized(builder:flatbuffers.Builder, uninitialized:boolean) {
   builder.addFieldInt8(8, +uninitialized, +false);
 }
 
-static addKnownUid(builder:flatbuffers.Builder, knownUid:bigint) {
-  builder.addFieldInt64(9, knownUid, BigInt('0'));
+static addKnownDirectoryId(builder:flatbuffers.Builder, knownDirectoryId:bigint) {
+  builder.addFieldInt64(9, knownDirectoryId, BigInt('0'));
 }
 
 static addFrameBytesMax(builder:flatbuffers.Builder, frameBytesMax:number) {
@@ -255,18 +255,18 @@ static endHello(builder:flatbuffers.Builder):flatbuffers.Offset {
   return offset;
 }
 
-static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, uid:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownUid:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset):flatbuffers.Offset {
+static createHello(builder:flatbuffers.Builder, versionOffset:flatbuffers.Offset, levelMax:number, bootstrapIdOffset:flatbuffers.Offset, node:number, directoryId:bigint, to:number, clientAddressOffset:flatbuffers.Offset, peerAddressOffset:flatbuffers.Offset, uninitialized:boolean, knownDirectoryId:bigint, frameBytesMax:number, term:bigint, logDamaged:boolean, incarnation:bigint, clusterOffset:flatbuffers.Offset, knownIncarnationsOffset:flatbuffers.Offset, confirmedIncarnation:bigint, membersOffset:flatbuffers.Offset, nextId:number, labelsOffset:flatbuffers.Offset):flatbuffers.Offset {
   Hello.startHello(builder);
   Hello.addVersion(builder, versionOffset);
   Hello.addLevelMax(builder, levelMax);
   Hello.addBootstrapId(builder, bootstrapIdOffset);
   Hello.addNode(builder, node);
-  Hello.addUid(builder, uid);
+  Hello.addDirectoryId(builder, directoryId);
   Hello.addTo(builder, to);
   Hello.addClientAddress(builder, clientAddressOffset);
   Hello.addPeerAddress(builder, peerAddressOffset);
   Hello.addUninitialized(builder, uninitialized);
-  Hello.addKnownUid(builder, knownUid);
+  Hello.addKnownDirectoryId(builder, knownDirectoryId);
   Hello.addFrameBytesMax(builder, frameBytesMax);
   Hello.addTerm(builder, term);
   Hello.addLogDamaged(builder, logDamaged);

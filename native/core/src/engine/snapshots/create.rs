@@ -136,7 +136,7 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
         bootstrap_id: identity.bootstrap_id,
         cluster_id: applied.cluster_id,
         group,
-        id: generate_id(core, identity.uid, applied.index, sequence),
+        id: generate_id(core, identity.directory_id, applied.index, sequence),
         index: applied.index,
         term: applied.term,
         time: applied.time,
@@ -150,11 +150,11 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     }
 }
 
-/// Generates an id that differs for each start, node and snapshot. `uid` is the data directory's
+/// Generates an id that differs for each start, node and snapshot. `directory_id` is the data directory's
 /// id, and `mix` is a multiplicative hash.
-fn generate_id(core: &Core, uid: u64, index: u64, sequence: u64) -> SnapshotId {
+fn generate_id(core: &Core, directory_id: u64, index: u64, sequence: u64) -> SnapshotId {
     let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
-    let first = core.options.entropy_u64(8) ^ mix(uid ^ mix(index));
+    let first = core.options.entropy_u64(8) ^ mix(directory_id ^ mix(index));
     let second = core.options.entropy_u64(0) ^ mix(first ^ mix(sequence));
     let mut id = [0; 16];
     id[..8].copy_from_slice(&first.to_le_bytes());
