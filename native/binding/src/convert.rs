@@ -57,8 +57,8 @@ pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> JsRe
     let bytes = buffer.len();
     // SAFETY: the call runs on the JavaScript thread, so no JavaScript code accesses the buffer
     // during it. No other thread does either, because ts/storage allocates the buffers and never
-    // uses a SharedArrayBuffer. No other slice aliases it: calls that take two buffers use
-    // `check_disjoint`.
+    // uses a SharedArrayBuffer. No other Rust slice aliases the buffer: calls that take two buffers
+    // use `check_disjoint`.
     let memory = unsafe { buffer.as_mut() };
     memory.get_mut(start as usize..).ok_or_else(|| {
         bad_request(format!(

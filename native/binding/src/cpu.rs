@@ -10,11 +10,11 @@ pub fn yield_cpu() {
     thread::yield_now();
 }
 
-/// Returns true if this process can busy-poll without slowing itself down: it has several CPUs, and
-/// no CPU quota below their number.
+/// Returns true if this process can busy-poll without slowing itself down: it may run on several
+/// CPUs, and no cgroup quota limits it to fewer.
 #[napi(catch_unwind)]
 pub fn has_spare_cpus() -> bool {
-    // Respects the cgroup quota.
+    // `available_parallelism` respects the cgroup quota, and the affinity mask does not.
     let usable = thread::available_parallelism().map_or(1, usize::from);
     usable > 1 && usable >= affinity_cpu_count()
 }
@@ -26,11 +26,12 @@ fn affinity_cpu_count() -> usize {
     // writes at most the size passed to it.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
-        libc::sched_getaffinity(0, size_of_val(&set), &raw mut set);
+        libc::sched_getaffinity(/* this thread */ 0, size_of_val(&set), &raw mut set);
         libc::CPU_COUNT(&set) as usize
     }
 }
 
+// Other platforms have no cgroup quota. Zero makes the comparison in `has_spare_cpus` pass.
 #[cfg(not(target_os = "linux"))]
 fn affinity_cpu_count() -> usize {
     0

@@ -80,7 +80,8 @@ impl Engine {
         }))
     }
 
-    /// Attaches a worker thread to an open engine. The new handle has its own completion queues.
+    /// Attaches a worker thread to the open engine that has this `token`. The new handle receives
+    /// only the results and responses of its own requests.
     ///
     /// Throws ERAFT_CLOSED if no open engine has this token.
     #[napi(catch_unwind, ts_args_type = "token: number, onProgress: () => void")]
@@ -92,10 +93,11 @@ impl Engine {
         let engine = CoreEngine::find(token).ok_or_else(|| to_js_error(EngineError::closed()))?;
         let notify = to_notify(&on_progress).map_err(to_bad_request)?;
         let handle = EngineHandle::new(engine, Some(notify)).map_err(to_js_error)?;
-        Engine::wrap(env, Arc::new(handle), false).map_err(to_bad_request)
+        Engine::wrap(env, Arc::new(handle), /* is_owner */ false).map_err(to_bad_request)
     }
 
-    /// Deletes an in-memory disk that no engine uses.
+    /// Deletes an in-memory disk that no engine uses. In-memory disks are named, simulated file
+    /// systems for tests.
     #[napi(catch_unwind)]
     pub fn delete_memory_disk(name: String) {
         engine::delete_memory_disk(&name);
@@ -110,7 +112,7 @@ impl Engine {
         engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
-    /// Returns the record from `setMembershipRecord` that is persisted on an in-memory disk.
+    /// Returns the bytes last passed to `setMembershipRecord` that have reached an in-memory disk.
     ///
     /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
@@ -137,15 +139,17 @@ impl Engine {
         Ok(())
     }
 
-    /// Limits the sessions per group for stores that are later opened on an in-memory disk. All
-    /// nodes of a cluster must use the same limit.
+    /// Limits the number of client sessions (which deduplicate retried writes) per group, for
+    /// stores that are later opened on an in-memory disk. All nodes of a cluster must use the same
+    /// limit.
     #[napi(catch_unwind)]
     pub fn set_memory_disk_session_limit(name: String, sessions: u32) -> Result<(), ErrorCode> {
         engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js_error)
     }
 
-    /// Flips a few bits in one durable WAL frame, chosen by `seed`, on an in-memory disk. Returns a
-    /// one-line description, or an empty string if there is no such frame.
+    /// Flips a few bits in one durable WAL frame (a checksummed unit of writing), chosen by `seed`,
+    /// on an in-memory disk. Returns a one-line description, or an empty string if there is no such
+    /// frame.
     ///
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
@@ -178,8 +182,8 @@ impl Engine {
             .collect()
     }
 
-    /// Durably clears the `uninitialized` flag. Blocks. Called once in a node's life, before its
-    /// first vote or acknowledgement.
+    /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
+    /// acknowledged an entry. Blocks. Called once, before the node first does so.
     #[napi(catch_unwind)]
     pub fn mark_initialized(&self) -> Result<(), ErrorCode> {
         self.handle.mark_initialized().map_err(to_js_error)
@@ -216,8 +220,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Stores an opaque record about the other nodes. It is persisted in the background, without a
-    /// completion notification.
+    /// Stores what this node knows about the other nodes, as bytes that the engine does not
+    /// interpret. They are persisted in the background, without a completion notification.
     #[napi(catch_unwind)]
     pub fn set_membership_record(&self, bytes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
         self.handle
@@ -225,9 +229,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Records that this data directory may have been rolled back. Every later start reports the
-    /// reason in `EngineGroup.damaged`, until `setRepaired` has been called for each group.
-    /// Persisted in the background.
+    /// Records that this data directory may have been rolled back, and so may have lost votes or
+    /// entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
+    /// has been called for each group. Persisted in the background.
     #[napi(catch_unwind)]
     pub fn set_rollback_suspected(&self, reason: String) -> Result<(), ErrorCode> {
         self.handle
@@ -308,7 +312,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Makes the n-th file operation from now fail (1 is the next one). In-memory disks only.
+    /// Makes the n-th file operation from now fail (1 is the next one): with EIO ('error'), with
+    /// ENOSPC ('full'), by writing only half ('short'), or together with all later ones
+    /// ('power-loss'). In-memory disks only.
     #[napi(
         catch_unwind,
         ts_args_type = "n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"

@@ -3,7 +3,7 @@
 //! RocksDB treats a full disk as recoverable and every other write error as fatal. But an exceeded
 //! quota and a lack of file descriptors or memory are transient too. The linker (see build.rs)
 //! routes this addon's libc calls through the wrappers below, which change those errors to ENOSPC.
-//! The WAL's calls also pass through them; the WAL treats all of these errors alike anyway.
+//! eraft's own WAL is affected too, which is harmless because it treats those errors like ENOSPC.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::io;
@@ -42,6 +42,7 @@ fn translate_errno() {
     }
 }
 
+/// Calls `translate_errno` if `result` is negative (`T::default()` is zero), and returns `result`.
 fn translate_on_error<T: Default + PartialOrd>(result: T) -> T {
     if result < T::default() {
         translate_errno();
@@ -58,6 +59,7 @@ fn is_out_of_descriptors_or_memory() -> bool {
 /// Same requirements as libc's `open`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn __wrap_open(path: *const c_char, flags: c_int, mode: c_int) -> c_int {
+    // All attempts but the last, which follows the loop.
     for _ in 1..OPEN_ATTEMPTS_MAX {
         // SAFETY: forwards the caller's arguments unchanged.
         let fd = unsafe { __real_open(path, flags, mode) };

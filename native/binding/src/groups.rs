@@ -20,11 +20,12 @@ pub struct EngineSplitChild {
     /// The index of the split entry. The child's log starts after it.
     pub index: f64,
     pub term: f64,
-    /// The replicated clock (log time) at the split entry, in milliseconds.
+    /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
+    /// in each entry.
     pub time: f64,
-    /// The last revision assigned before the split.
+    /// The last revision (a per-group command counter, as in etcd) assigned before the split.
     pub revision: f64,
-    /// The child's initial ConfState.
+    /// The child's initial Raft configuration, encoded.
     pub conf: Uint8Array,
 }
 
@@ -74,9 +75,9 @@ pub struct EngineTxnLock {
     pub name: Uint8Array,
     /// The coordinator's group id.
     pub coordinator: u32,
-    /// The lowest locked key recorded in this group.
+    /// The lowest locked key. A participant counts only the keys in its own range.
     pub first: Uint8Array,
-    /// The highest locked key recorded in this group.
+    /// The highest locked key, counted like `first`.
     pub last: Uint8Array,
 }
 
@@ -109,7 +110,7 @@ impl Engine {
         Ok(descriptor.map(EngineDescriptor::from))
     }
 
-    /// Returns the group's applied transaction locks. Allocates.
+    /// Returns the transaction locks in the group's applied state. Allocates.
     #[napi(catch_unwind)]
     pub fn transaction_locks(&self, group: u32) -> Result<Vec<EngineTxnLock>, ErrorCode> {
         let locks = self.handle.transaction_locks(group).map_err(to_js_error)?;
@@ -123,8 +124,8 @@ impl Engine {
         Ok(children.into_iter().map(EngineSplitChild::from).collect())
     }
 
-    /// Returns true if a split, which `descriptor` may already reflect, has created a group that
-    /// `takeSplitChildren` has not returned yet.
+    /// Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
+    /// `descriptor` may already show the parent's reduced range then.
     #[napi(catch_unwind)]
     pub fn has_unreported_split_child(&self) -> Result<bool, ErrorCode> {
         self.handle

@@ -1,13 +1,14 @@
-//! The native boundary: the only crate that uses N-API.
+//! The Node.js addon: the only crate that uses N-API.
 //!
 //! Input: numbers, and buffers that are borrowed from JavaScript for the duration of one call.
 //! Output: numbers, and bytes written into borrowed buffers. Hot paths create no objects.
-//! Out of scope: logic. Each export is a thin wrapper around `eraft_core::engine::EngineHandle`.
+//! Out of scope: storage logic. Each export is a thin wrapper around
+//! `eraft_core::engine::EngineHandle`.
 //! May import: `eraft_core`.
 //!
-//! No reference to a JavaScript value is kept in a static or on another thread, except for one weak
-//! threadsafe function per handle. Errors have a code from `ts/base/errors.ts` as their `code`.
-//! Start reading at `engine.rs`.
+//! No reference to a JavaScript value is kept in a static or on another thread, except for each
+//! `EngineHandle`'s progress callback, a weak threadsafe function. The `code` property of a thrown
+//! error is one of those in `ts/base/errors.ts`. Start reading at `engine.rs`.
 
 mod convert;
 pub mod cpu; // public to avoid dead-code warnings

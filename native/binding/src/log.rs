@@ -20,8 +20,9 @@ const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
 impl Engine {
-    /// Validates the CommandBatch in bytes[start..end). Returns its number of top-level commands,
-    /// or the negated wire code of the error.
+    /// Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
+    /// number of commands, not counting those nested in others, or the negated wire code of the
+    /// error.
     #[napi(catch_unwind)]
     pub fn verify_batch(
         &self,
@@ -36,11 +37,12 @@ impl Engine {
         })
     }
 
-    /// Completes a record in place. Its payload must already be in `buffer`, ending at
+    /// Completes (*seals*) a record in place. Its payload must already be in `buffer`, ending at
     /// `payloadEnd`. Writes the header and checksum into the 56 bytes at `start`, and pads the
     /// payload with zeros to a multiple of 8. Returns the end offset of the record.
     ///
-    /// `time` is the replicated clock in milliseconds. The entry's `count` commands get revisions
+    /// `kind` is the entry's type, which is never 0. `time` is the leader's timestamp for the
+    /// entry, in milliseconds. The entry's `count` commands get consecutive revisions (as in etcd)
     /// from `firstRevision` on.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
@@ -132,8 +134,8 @@ impl Engine {
 
     /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
     /// records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
-    /// sequence number, which `poll` reports once it is durable. Call `write` to start the write; a
-    /// WAL thread that is already busy may pick it up earlier.
+    /// sequence number, which `poll` reports once the submission is durable. Call `write` to start
+    /// the write; a WAL thread that is already busy may pick the submission up earlier.
     ///
     /// Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
     /// ERAFT_CLOSED, ERAFT_BAD_REQUEST.
@@ -223,7 +225,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Allows log compaction up to `index`. Compaction never passes the store's flushed index.
+    /// Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
+    /// not flushed to disk.
     #[napi(catch_unwind)]
     pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
         self.handle

@@ -36,7 +36,7 @@ impl EngineIdentity {
     }
 }
 
-/// The state of one group in the WAL and the store at startup.
+/// The state of one Raft group in the WAL and the store (RocksDB) at startup.
 #[napi(object)]
 pub struct EngineGroup {
     pub group: u32,
@@ -46,15 +46,18 @@ pub struct EngineGroup {
     pub compacted_index: f64,
     pub compacted_term: f64,
     pub last_index: f64,
-    /// Ascending (first index, term) pairs for the entries from compactedIndex + 1 to lastIndex.
+    /// One pair (first index, term) for each run of entries with the same term, from compactedIndex
+    /// + 1 to lastIndex.
     pub term_runs: Float64Array,
-    /// The size in bytes of each record from compactedIndex + 1 to lastIndex.
+    /// The encoded size in bytes of each entry from compactedIndex + 1 to lastIndex.
     pub sizes: Uint32Array,
-    /// The replicated clock (log time) at the last entry, in milliseconds.
+    /// The log time at the last entry, in milliseconds. Log time is a clock that the leader stores
+    /// in each entry.
     pub last_time: f64,
-    /// The lowest revision that the next entry may use.
+    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
-    /// The index of `conf`. Zero if no configuration was saved.
+    /// The log index of `conf`, the encoded Raft configuration that was saved last. Zero if none
+    /// was saved.
     pub conf_index: f64,
     pub conf: Option<Uint8Array>,
     /// The configuration entries in the log after `confIndex`, committed or not, in ascending
@@ -62,8 +65,10 @@ pub struct EngineGroup {
     pub conf_records: Vec<EngineConf>,
     pub applied_index: f64,
     pub applied_revision: f64,
+    /// The last applied index that the store has flushed to disk.
     pub flushed_index: f64,
-    /// Set if the log was damaged and `setRepaired` has not been called since.
+    /// Set if the log may have lost entries or votes, until `Engine.setRepaired` reports that peers
+    /// have sent them again.
     pub damaged: Option<EngineDamage>,
 }
 
@@ -79,17 +84,18 @@ pub struct EngineConf {
 pub struct EngineDamage {
     /// A human-readable description of the damage.
     pub description: String,
-    /// The highest index for which there is evidence in the log or the store.
+    /// The highest index that the log is known to have reached, judging by its remains and by the
+    /// store's applied index.
     pub maybe_index: f64,
-    /// The highest term for which there is evidence; `maybeVote` is the vote in that term. The
-    /// recovered hard state includes both.
+    /// The highest term found in the remains of the log; `maybeVote` is the vote in that term.
+    /// `EngineGroup.term` and `vote` already take these two into account.
     pub maybe_term: f64,
     pub maybe_vote: f64,
     /// True if `maybeIndex` and `maybeTerm` are exact. False if later entries or votes may have
     /// been lost without a trace, so that they are only lower bounds.
     pub known: bool,
-    /// True if the store was ahead of the salvaged log at this start. The log is now empty and
-    /// starts after the store's index.
+    /// True if, at this start, the store had applied more entries than could be read from the
+    /// damaged log. The log is now empty and starts after the store's applied index.
     pub store_ahead: bool,
 }
 
@@ -183,10 +189,12 @@ pub struct EngineDigest {
 pub struct EngineStats {
     pub log_bytes: f64,
     pub log_segments: f64,
+    /// The bytes submitted to the WAL that are not yet durable.
     pub log_queued_bytes: f64,
     /// The bytes of recent log entries that are kept in memory.
     pub log_tail_bytes: f64,
     pub sync_count: f64,
+    /// The total duration of all WAL syncs.
     pub sync_micros: f64,
     /// A histogram of sync durations. `syncBucketMicros` has the upper bounds; the last bucket is
     /// unbounded.
@@ -202,10 +210,12 @@ pub struct EngineStats {
     pub store_background_errors: f64,
     /// The number of flushes that failed because the disk was full.
     pub store_flush_disk_full_count: f64,
+    /// True if RocksDB has slowed down or stopped writes.
     pub store_stalled: bool,
     /// The number of RocksDB snapshots that scans have pinned.
     pub store_read_snapshots: f64,
-    /// The number of client sessions. Absent while the store is busy applying entries.
+    /// The number of client sessions, which deduplicate retried writes. Absent while the store is
+    /// busy applying entries.
     pub store_sessions: Option<f64>,
 }
 

@@ -8,7 +8,7 @@ use napi_derive::napi;
 use crate::convert::{JsResult, to_js_error, to_u64};
 
 /// The options of `Engine.open`. Sizes are in bytes. All fields are required. Their defaults are in
-/// ts/storage/options.ts, which also documents the tuning options.
+/// ts/storage/options.ts.
 #[napi(object)]
 pub struct EngineOptions {
     /// The data directory, created if missing.
@@ -19,17 +19,19 @@ pub struct EngineOptions {
     /// The data directory's unique id to use when formatting, as 16 hexadecimal digits. An empty
     /// string derives it from `entropy`.
     pub directory_id: String,
-    /// A hash of the cluster name and the initial cluster, as 32 hexadecimal digits. An empty
-    /// string accepts the stored value, or derives one from `entropy` when formatting.
+    /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. An empty string
+    /// accepts the stored value, or derives one from `entropy` when formatting.
     pub bootstrap_id: String,
-    /// 64 random hexadecimal digits, new at each start.
+    /// 64 random hexadecimal digits, new at each start. They seed the ids that the engine
+    /// generates.
     pub entropy: String,
-    /// In 'stepped' mode no threads are started, and the caller drives all work through `step`.
+    /// In 'stepped' mode, which the simulator uses, no threads are started and the caller drives
+    /// all work through `Engine.step`.
     #[napi(ts_type = "'threads' | 'stepped'")]
     pub mode: String,
     /// The name of an in-memory disk. An empty string selects the real file system.
     pub memory_disk: String,
-    /// Whether to reject a directory that has no store, instead of creating one.
+    /// Whether to reject a directory that has no database yet, instead of creating one.
     pub must_exist: bool,
     /// Whether to record each start, so that peers can detect that the directory was replaced by an
     /// older copy. Needed if the node has peers or may get some.
@@ -37,22 +39,34 @@ pub struct EngineOptions {
     /// Whether to open a directory with a corrupt log, keeping the readable part. See
     /// `EngineGroup.damaged`.
     pub repair: bool,
+    /// The size of a full WAL file.
     pub segment_bytes: f64,
+    /// The bytes of recent log entries that the WAL keeps in memory.
     pub tail_bytes: f64,
+    /// The size limit of a frame, the WAL's checksummed unit of writing.
     pub frame_bytes_max: f64,
     pub direct_io: bool,
+    /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: f64,
+    /// The size of RocksDB's block cache.
     pub cache_bytes: f64,
     pub memtable_bytes: f64,
     #[napi(ts_type = "'lz4' | 'zstd' | 'none'")]
     pub compression: String,
     pub read_threads: u32,
+    /// The largest RocksDB write that may run on the JavaScript thread instead of the apply thread.
     pub inline_bytes_max: f64,
+    /// New log entries are rejected while more WAL bytes than this are not yet durable.
     pub queue_bytes_max: f64,
+    /// Apply waits while JavaScript has not taken this many bytes of results of executed entries.
     pub results_bytes_max: f64,
+    /// Asynchronous reads are rejected while their pending or untaken responses have this size.
     pub responses_bytes_max: f64,
+    /// RocksDB is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: f64,
+    /// Maximum number of RocksDB snapshots that scans may pin at a time.
     pub read_snapshots_max: u32,
+    /// Such a snapshot is released after this time without use.
     pub read_snapshot_idle_ms: f64,
 }
 
@@ -123,6 +137,7 @@ impl EngineOptions {
 
 fn parse_directory_id(text: &str) -> JsResult<u64> {
     if text.is_empty() {
+        // Zero makes the engine derive the id from `entropy`.
         return Ok(0);
     }
     let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());

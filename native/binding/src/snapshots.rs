@@ -22,19 +22,22 @@ pub struct EngineSnapshot {
     pub index: f64,
     pub term: f64,
     /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
+    /// (The core crate calls these units *parts*.)
     pub chunks: u32,
     /// The size of the whole file.
     pub bytes: f64,
-    /// The replicated clock (log time) at the last entry included, in milliseconds.
+    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
+    /// leader stores in each entry.
     pub time: f64,
-    /// The lowest revision that the next entry may use.
+    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
     pub conf_index: f64,
-    /// Empty if no configuration was saved.
+    /// The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved.
     pub conf: Uint8Array,
-    /// The key range, as in `EngineDescriptor`.
+    /// The key range is `start..end`. An empty bound is unbounded.
     pub start: Uint8Array,
     pub end: Uint8Array,
+    /// True if the range holds cluster metadata instead of client keys.
     pub system: bool,
 }
 
@@ -90,7 +93,7 @@ impl Engine {
         self.handle.read_stream(stream, tag).map_err(to_js_error)
     }
 
-    /// Closes a stream. An open stream pins overwritten data on disk.
+    /// Closes a stream. An open stream keeps RocksDB from discarding overwritten data.
     #[napi(catch_unwind)]
     pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
         self.handle.close_stream(stream).map_err(to_js_error)
@@ -219,11 +222,14 @@ impl Engine {
         }))
     }
 
-    /// Unsafe recovery: builds the data directory of a new cluster, with the configuration `conf`,
-    /// from all data of the open engine `token`, committed or not. It replaces the engine's
-    /// directory at the next start. Resolves with the path at which the old data will be kept.
-    /// `snapshots` lists the engine's snapshots that are ahead of their group's log. The directory,
-    /// node id and bootstrap id in `options` are ignored.
+    /// Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
+    /// directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving
+    /// node, committed or not. `token` is the `Engine.token` of that node's open engine. The new
+    /// directory replaces the old one at the next start. Resolves with the path at which the old
+    /// one will be kept.
+    ///
+    /// `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
+    /// so hold newer data. The directory, node id and bootstrap id in `options` are ignored.
     ///
     /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
     /// ERAFT_DISK_FULL; nothing is changed then.

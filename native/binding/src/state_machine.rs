@@ -1,9 +1,10 @@
 //! The `Engine` methods for the state machine.
 //!
-//! Entries are first *executed* in memory, which produces their results, and later *applied*:
-//! written to RocksDB, where reads see them. Work is *inline* if it runs on the calling thread. An
-//! asynchronous request takes a `tag`, which its response repeats. A *read snapshot* is a pinned
-//! RocksDB snapshot.
+//! Entries are first *executed* in memory, which produces their *results*, and later *applied*:
+//! written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
+//! possibly before reads see it. Work is *inline* if it runs on the calling thread. An asynchronous
+//! request takes a `tag`, which its *response* repeats. A *read snapshot* is a pinned RocksDB
+//! snapshot. ReadBatch, ResultBatch, ScanPage and the like are FlatBuffers messages.
 
 use eraft_core::engine::{ErrorCode, Hex, ReadOutcome};
 use napi::Result;
@@ -19,8 +20,8 @@ use crate::objects::EngineDigest;
 #[napi]
 impl Engine {
     /// Executes the committed, durable entries up to index `to`, and queues their results. Returns
-    /// true if this finished inline. Otherwise the work is queued, and `onProgress` reports its
-    /// completion.
+    /// true if this finished inline. If not, the work is queued, and the `onProgress` callback of
+    /// `open` reports its completion.
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
@@ -31,8 +32,11 @@ impl Engine {
     }
 
     /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
-    /// Returns true if they are written when the call returns; an inline write is attempted only if
-    /// `isUrgent`. Otherwise the work is queued, and `applied` shows its progress.
+    /// Returns true if they are written when the call returns, and false if the work was queued;
+    /// `applied` then shows its progress.
+    ///
+    /// Urgent work runs inline if it is cheap, and otherwise starts at once on the apply thread.
+    /// Other work that is queued waits for `startDeferredApply`.
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
@@ -114,8 +118,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Requests one page of the group's change log. The ChangePage arrives through `takeResponses`
-    /// with `tag`.
+    /// Requests one page of the group's change log, the recent writes from which watches are
+    /// served. The ChangePage arrives through `takeResponses` with `tag`.
     #[napi(catch_unwind)]
     pub fn changes(
         &self,
@@ -128,8 +132,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Scans about `bytes` of keys and values, starting at the key `first`. Their live size and the
-    /// last key arrive through `takeResponses` with `tag`.
+    /// Scans about `bytes` of the current keys and values, starting at the key `first`. The
+    /// response with `tag` holds the bytes seen, as a u32, and then the last key scanned. It is
+    /// empty if there are no keys.
     #[napi(catch_unwind)]
     pub fn measure_size(
         &self,
@@ -143,8 +148,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Searches for expired keys. A CommandBatch that deletes some of them arrives through
-    /// `takeResponses` with `tag`. The response is empty if there are none.
+    /// Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
+    /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
         self.handle.expired(group, tag).map_err(to_js_error)
@@ -183,9 +188,9 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Takes the responses to asynchronous requests such as `fetch`, `read` and `scan`. Each is {
-    /// length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is an
-    /// error's wire code, and the bytes are then its message. Only whole responses are written.
+    /// Takes the responses to asynchronous requests such as `read` and `scan`. Each is { length
+    /// u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is the number
+    /// of an ERAFT_* error, and the bytes are then its message. Only whole responses are written.
     /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
     /// needed.
     #[napi(catch_unwind)]
@@ -199,9 +204,10 @@ impl Engine {
             .take_responses(output_slice(&mut out, out_start)?))
     }
 
-    /// Reads a value from memory only, into `out`. Returns the value's length, or:
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
+    /// the value's length, or:
     /// - -1 if the key does not exist;
-    /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
+    /// - -2 if the read would need the disk, or acknowledged writes are not applied yet;
     /// - -3 - n if `out` needs n bytes.
     #[napi(catch_unwind)]
     pub fn get_cached(
@@ -234,7 +240,7 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Returns the last applied revision.
+    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
     #[napi(catch_unwind)]
     pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
         self.handle
@@ -243,8 +249,8 @@ impl Engine {
             .map_err(to_js_error)
     }
 
-    /// Returns the applied cluster id as 32 hexadecimal digits, or an empty string if the cluster
-    /// has no id yet.
+    /// Returns the cluster id in the group's applied state as 32 hexadecimal digits, or an empty
+    /// string if the cluster has no id yet.
     #[napi(catch_unwind)]
     pub fn cluster_id(&self, group: u32) -> Result<String, ErrorCode> {
         let cluster = self.handle.cluster_id(group).map_err(to_js_error)?;

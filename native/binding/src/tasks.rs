@@ -1,5 +1,6 @@
 //! Blocking operations that run on Node's thread pool and return promises: open, close, restore,
-//! recover and inspect.
+//! recover and inspect. A task's `Option` fields are always set; they are optional only so that
+//! `compute` can move them out.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use crate::engine::Engine;
 /// Wraps the callback so that any thread can call it. It is weak, so it never keeps the process
 /// alive.
 pub fn to_notify(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
+    // `callee_handled::<false>` calls it without Node's leading error argument.
     let callback = on_progress
         .build_threadsafe_function::<()>()
         .callee_handled::<false>()
@@ -68,7 +70,7 @@ impl Task for OpenTask {
 
     fn resolve(&mut self, env: Env, output: Self::Output) -> Result<Engine> {
         match output {
-            Ok(handle) => Engine::wrap(&env, handle, true),
+            Ok(handle) => Engine::wrap(&env, handle, /* is_owner */ true),
             Err(error) => Err(rejection(env, error)),
         }
     }
@@ -88,7 +90,7 @@ impl Task for CloseTask {
     fn compute(&mut self) -> Result<Self::Output> {
         Ok(catch_panic(|| {
             if self.is_owner {
-                self.handle.engine().close(true);
+                self.handle.engine().close(/* flush */ true);
             }
             self.handle.detach();
             Ok(())
@@ -100,6 +102,8 @@ impl Task for CloseTask {
     }
 }
 
+/// Restores the backup `file` into a new data directory. `conf` is the new cluster's encoded Raft
+/// configuration.
 pub struct RestoreTask {
     pub file: PathBuf,
     pub conf: Vec<u8>,
@@ -123,8 +127,12 @@ impl Task for RestoreTask {
     }
 }
 
+/// Unsafe recovery after a permanent loss of quorum: builds a new cluster's data directory from the
+/// data of a surviving node.
 pub struct RecoverTask {
+    /// Identifies the surviving node's open engine within this process.
     pub token: u32,
+    /// The survivor's snapshots that are ahead of their group's log.
     pub snapshots: Vec<SnapshotId>,
     pub conf: Vec<u8>,
     pub options: Option<Options>,
@@ -150,6 +158,7 @@ impl Task for RecoverTask {
     }
 }
 
+/// Describes a snapshot, a log directory or a data directory as JSON.
 pub struct InspectTask {
     pub path: PathBuf,
 }

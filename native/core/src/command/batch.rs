@@ -12,14 +12,15 @@ use super::root::verify_root;
 use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 use crate::generated::command::eraft::command as fbs;
 
-/// The bytes that a batch may contain in addition to its headers and data. A larger batch would
-/// have fields that this version does not know.
+/// The allowance for FlatBuffers framing and scalar fields, in addition to a batch's command
+/// headers and data. A batch with more overhead must have fields that this version does not know.
 const OVERHEAD_BYTES_MAX: usize = 128;
 
 /// The facts about a validated batch that the leader needs to propose it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSummary {
-    /// The number of commands, excluding sub-commands. Each one consumes a revision.
+    /// The number of commands, excluding sub-commands (such as the conditions and operations of a
+    /// transaction). Each command consumes one revision of the shard.
     pub command_count: u32,
     /// True if the batch registers a session.
     pub register: bool,
@@ -33,13 +34,14 @@ pub struct BatchView<'a> {
     pub sequence: u64,
     /// The client has received the results of the session's batches up to this sequence number.
     pub acknowledged: u64,
-    /// The secret of the batch's session, or of the session that it registers.
+    /// The random value that proves ownership of the batch's session, or of the session that it
+    /// registers.
     pub secret: u64,
     /// The number of commands, excluding sub-commands.
     pub count: u32,
     /// True if the results can be derived from the revision of the first command, and so need not
-    /// be encoded or stored. This holds for a register command, and for puts and deletes without
-    /// `flag::PREVIOUS`.
+    /// be encoded or stored. This holds for a command that registers a session, and for puts and
+    /// deletes that do not return the previous value.
     pub has_implied_results: bool,
     pub register: bool,
     /// True if the batch addresses system keys (cluster metadata) instead of client keys.
@@ -86,6 +88,7 @@ impl Command<'_> {
     /// Returns the TTL of a put, increment, touch or lock command. Zero means no TTL.
     pub fn ttl_ms(&self) -> u64 {
         match self.kind {
+            // `number` holds the amount, so the optional TTL is in the value.
             kind::INCREMENT => self.value.try_into().map_or(0, u64::from_le_bytes),
             _ => self.number as u64,
         }
@@ -152,6 +155,7 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         sequence: table.sequence(),
         acknowledged: table.acknowledged(),
         secret: table.secret(),
+        // `check_commands` computes these three fields.
         count: 0,
         has_implied_results: true,
         register: false,
@@ -195,6 +199,7 @@ fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), 
         {
             malformed("cross-shard commands cannot be mixed with other commands or use system keys")
         }
+        // This command replaces the cluster's user accounts.
         kind::USERS if !batch.system => malformed("the users command requires a system batch"),
         kind::PREPARE..=kind::FORGET if !is_alone() => malformed(
             "a two-phase commit step must be alone in a non-system batch without a session",
@@ -203,6 +208,7 @@ fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), 
     }
 }
 
+/// Validates all commands, and sets the batch's `count`, `has_implied_results` and `register`.
 fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("the batch has no commands");

@@ -1,5 +1,6 @@
-//! Fuzz targets for client requests, and for the Raft log records that carry them. Each target
-//! returns true if it accepted its input.
+//! Fuzz targets for client requests, and for the Raft log records (encoded entries) that carry
+//! them. Each `Decoder` has a name, a source of sample inputs, and a function that returns true if
+//! it accepted its input.
 //!
 //! They cover the parsers in batch.rs, header.rs, payload.rs, requests.rs, split.rs and record.rs.
 
@@ -36,6 +37,8 @@ pub(crate) const REQUESTS: Target = &[
         "changes",
         || vec![sample_changes()],
         |bytes| {
+            // A poll of a watch on the keys from `first` on. `next_unsent_key` is the cursor at
+            // which the server resumes sending their initial values.
             parse_changes(bytes)
                 .map(|request| {
                     assert!(
@@ -125,9 +128,12 @@ fn fuzz_batch(bytes: &mut [u8]) -> bool {
 }
 
 fn fuzz_records(bytes: &mut [u8]) -> bool {
+    // The iterator is lazy: draining it performs the repairs.
     repair_record_checksums(bytes).for_each(drop);
     let trusted = record::parse_trusted(bytes);
     for view in record::records(bytes).flatten() {
+        // A record passed the full checks, so `parse_trusted`, which skips the checksum, must have
+        // accepted the first one.
         assert!(trusted.is_ok());
         assert_eq!(record::build(view.payload(), &view.header()), view.bytes());
     }
@@ -137,7 +143,7 @@ fn fuzz_records(bytes: &mut [u8]) -> bool {
 /// Fixes the checksum of each record in `bytes`, and yields the checksums.
 pub(crate) fn repair_record_checksums(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
-        let length = record::padded_size(length_at(bytes, 4)?);
+        let length = record::padded_size(length_at(bytes, /* offset */ 4)?);
         fix_leading_checksum(bytes.split_off_mut(..length)?)
     })
 }
@@ -163,8 +169,9 @@ pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
     payload
 }
 
-/// Returns batches that cover every kind of command. When executed as the first record of a log,
-/// they register session 100 and use it.
+/// Returns batches that cover every kind of command. When executed as `sample_record` 1, their
+/// commands have revisions from 100 on. The first one thus registers session 100, which a later
+/// batch uses.
 pub(crate) fn sample_batches() -> Samples {
     use kind::*;
     let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
@@ -178,15 +185,16 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["a", "n", "t"]),
         &list(&["n"]),
         &list(&["incr", "n"]),
-    ]); // two ACL scopes, then the command
-    // The `LockId` of the prepare command below: participant 1, coordinator 1, revision 119.
+    ]); // the readable and the writable key prefixes, then the command
+    // The `LockId` of the prepare command below: participant group 1, coordinator group 1, and
+    // revision 119, because 19 commands precede it.
     let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
     let txn_payload = &[
         lock_id,
-        "\0\0\0\0\0\0\0\0\x01\0\0\0",
-        "\x02\0\x01\0\x01\0\0\0",
-        "\x01\0\0\0\0\0\0\0",
-        "for everw1",
+        "\0\0\0\0\0\0\0\0\x01\0\0\0", // `TxnPayload` number 0 and count 1
+        "\x02\0\x01\0\x01\0\0\0",     // a present key: cause 0, key and value lengths 1
+        "\x01\0\0\0\0\0\0\0",         // revision 1
+        "for everw1", // "for ever" is a distant u64 expiry time; then key "w" and value "1"
     ]
     .concat();
     vec![
@@ -252,18 +260,22 @@ pub(crate) fn sample_batches() -> Samples {
             &[
                 (REDIS, 2, "n", redis_incr, 1),
                 (USES, 0, "a", "", 0),
+                // Any 16 bytes serve as the version of the watched key.
                 (UNCHANGED, 0, "t", request_id, 0),
             ],
         ),
+        // Locks "w" with its value and "x" without (see `decode_lock_requests`).
         build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
         build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
         build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
         build_batch(0, &[(RESOLVE, 0, "w", txn_payload, 0)]),
+        // Any 16 bytes serve as the id of an unknown lock.
         build_batch(0, &[(FORGET, 0, "", request_id, 0)]),
     ]
 }
 
-/// Builds a batch from tuples of kind, sub-command count, key, value and number.
+/// Builds a batch from tuples of kind, sub-command count, key, value and a numeric argument such as
+/// a TTL. `session` is 0 for a batch without a session.
 fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
     for &(kind, sub_command_count, key, value, number) in commands {
@@ -277,7 +289,7 @@ fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8>
             sub_command_count,
             key.len() as u32,
             value.len() as u32,
-            0,
+            0, // reserved
             number,
         ));
         data.extend([key, value]);
@@ -286,7 +298,8 @@ fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8>
         let fields = fbs::CommandBatchArgs {
             session,
             system: commands[0].0 == kind::USERS,
-            sequence: session.min(1),
+            sequence: u64::from(session != 0),
+            // A batch that uses or registers a session needs a nonzero secret; 1 will do.
             secret: (session != 0 || commands[0].0 == kind::REGISTER).into(),
             commands: Some(builder.create_vector(&headers)),
             data: Some(builder.create_vector(data.as_bytes())),
@@ -329,7 +342,7 @@ pub(crate) fn sample_changes() -> Vec<u8> {
             first,
             end,
             next_unsent_key,
-            kinds: 0xff,
+            kinds: 0xff, // every kind of change
             page_bytes: 1_000,
             ..Default::default()
         };

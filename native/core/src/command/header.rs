@@ -49,10 +49,14 @@ pub(super) struct SubCommandState {
 }
 
 pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
-    // A range bound may be the successor of the longest key, which is one byte longer.
+    // A deleteRange's key and value are its bounds. A bound may be the successor of the longest
+    // key, which is one byte longer.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
+        // A journal command appends a u64 to its key.
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
+        // The values of Redis commands and of the two-phase commit steps hold several keys and
+        // values.
         kind::REDIS | kind::PREPARE..=kind::FORGET => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
@@ -84,6 +88,7 @@ pub(super) fn check_command(
         kind::PUT | kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
         kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::CROSS_SHARD,
         kind::PREPARE => flag::WAIT_MODE,
+        // `number` is the most keys to delete, or -1 for all.
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
         kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::ACL_SCOPED | flag::CROSS_SHARD,
         _ => 0,
@@ -91,6 +96,7 @@ pub(super) fn check_command(
     if header.flags & !allowed_flags != 0 {
         return malformed("a flag is not valid for this kind of command");
     }
+    // A transact command must have sub-commands, a Redis command may, and the others must not.
     if (header.sub_command_count != 0) != (header.kind == kind::TRANSACT)
         && header.kind != kind::REDIS
     {
@@ -102,7 +108,7 @@ pub(super) fn check_command(
         is_redis: header.kind == kind::REDIS,
     };
     match header.kind {
-        kind::TRANSACT | kind::REGISTER => require_unused(header, true, true),
+        kind::TRANSACT | kind::REGISTER => require_no_arguments(header),
         kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the timestamp of a Redis command is out of range")
         }
@@ -120,15 +126,16 @@ pub(super) fn check_command(
         kind::JOURNAL => require_key(header),
         kind::TOUCH => {
             require_key(header)?;
-            require_ttl(header, 0)?;
-            require_unused(header, false, false)
+            require_ttl(header, /* min_ms */ 0)?;
+            require_no_value(header)
         }
         kind::USERS if header.key_length != 0 || header.number < 0 => {
             malformed("a users command has a key or a negative revision")
         }
         kind::USERS => Ok(()),
-        kind::EXPIRE => require_unused(header, false, true),
-        kind::RETAIN_CHANGES => require_key(header).and(require_unused(header, false, true)),
+        // The key is optional: without one, the command only advances the replicated clock.
+        kind::EXPIRE => require_no_value_or_number(header),
+        kind::RETAIN_CHANGES => require_key(header).and(require_no_value_or_number(header)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),
         kind::PREPARE..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the number of a two-phase commit step is out of range")
@@ -141,6 +148,7 @@ pub(super) fn check_command(
 
 fn check_lock(header: &Header) -> Result<(), BatchError> {
     require_key(header)?;
+    // The value starts with the request id. Only `LOCK` may add a value to store after it.
     let has_value = header.kind == kind::LOCK && header.value_length > LOCK_REQUEST_ID_BYTES;
     if header.value_length != LOCK_REQUEST_ID_BYTES && !has_value {
         return malformed("the value of a lock command is not a 16-byte request id");
@@ -150,7 +158,7 @@ fn check_lock(header: &Header) -> Result<(), BatchError> {
             malformed("the number of an unlock command must be 0")
         }
         kind::UNLOCK => Ok(()),
-        _ => require_ttl(header, 1),
+        _ => require_ttl(header, /* min_ms */ 1),
     }
 }
 
@@ -172,7 +180,9 @@ pub(super) fn check_sub_command(
     }
     if sub_commands.is_redis {
         return require_key(header).and(match header.kind {
-            kind::USES => require_unused(header, false, true),
+            // `USES` names a key that the request accesses, and `UNCHANGED` a key of a preceding
+            // WATCH.
+            kind::USES => require_no_value_or_number(header),
             kind::UNCHANGED if header.number == 0 => Ok(()),
             _ => malformed("invalid sub-command in a Redis command"),
         });
@@ -193,12 +203,12 @@ fn check_condition(header: &Header) -> Result<(), BatchError> {
         kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the revision of a condition is out of range")
         }
-        kind::REVISION_IS => require_unused(header, false, false),
+        kind::REVISION_IS => require_no_value(header),
         kind::VALUE_IS if header.number != 0 => {
             malformed("the number of a valueIs condition must be 0")
         }
         kind::VALUE_IS => Ok(()),
-        _ => require_unused(header, false, true),
+        _ => require_no_value_or_number(header),
     }
 }
 
@@ -208,17 +218,17 @@ fn check_operation(header: &Header) -> Result<(), BatchError> {
     }
     require_key(header)?;
     match header.kind {
-        kind::PUT => require_ttl(header, 0),
+        kind::PUT => require_ttl(header, /* min_ms */ 0),
         kind::APPEND if header.number != 0 => {
             malformed("the number of an append operation must be 0")
         }
         kind::APPEND => Ok(()),
-        kind::DELETE => require_unused(header, false, true),
+        kind::DELETE => require_no_value_or_number(header),
         kind::INCREMENT if header.number.unsigned_abs() > NUMBER_MAX as u64 => {
             malformed("the increment is outside ±(2^53 - 1)")
         }
         _ if header.value_length == size_of::<u64>() => Ok(()), // an increment with a TTL
-        _ => require_unused(header, false, false),
+        _ => require_no_value(header),
     }
 }
 
@@ -230,13 +240,20 @@ fn require_key(header: &Header) -> Result<(), BatchError> {
     }
 }
 
-/// Requires an empty value. Also requires an empty key if `check_key` is set, and a zero number if
-/// `check_number` is set.
-fn require_unused(header: &Header, check_key: bool, check_number: bool) -> Result<(), BatchError> {
-    if header.value_length != 0
-        || (check_key && header.key_length != 0)
-        || (check_number && header.number != 0)
-    {
+fn require_no_value(header: &Header) -> Result<(), BatchError> {
+    require_unset(header.value_length == 0)
+}
+
+fn require_no_value_or_number(header: &Header) -> Result<(), BatchError> {
+    require_unset(header.value_length == 0 && header.number == 0)
+}
+
+fn require_no_arguments(header: &Header) -> Result<(), BatchError> {
+    require_unset(header.key_length == 0 && header.value_length == 0 && header.number == 0)
+}
+
+fn require_unset(are_unset: bool) -> Result<(), BatchError> {
+    if !are_unset {
         return malformed("a key, value or number is set that this kind of command does not use");
     }
     Ok(())

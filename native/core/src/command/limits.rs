@@ -5,17 +5,19 @@
 
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+/// A *batch* is the write commands that one client sends to one shard together.
 pub const BATCH_COMMANDS_MAX: usize = 16_384;
 /// The most deleteRange commands in one batch.
 pub const BATCH_RANGES_MAX: usize = 16;
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest payload of a Raft log entry.
 pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The most client sessions in one Raft group.
+/// The most client sessions in one Raft group. A session numbers a client's batches, so that
+/// retries are applied once.
 pub const SESSIONS_MAX: usize = 16_384;
 /// The most batches of one session whose results the client has not acknowledged.
 pub const SESSION_WINDOW: usize = 256;
-/// The largest results of one batch that a session stores in order to answer a retry.
+/// The most bytes of one batch's results that a session stores in order to answer a retry.
 pub const SESSION_RESULT_BYTES_MAX: usize = 64 * 1024;
 pub const DELETE_RANGE_KEYS_MAX: usize = 100_000;
 pub const READ_KEYS_MAX: usize = 16_384;
@@ -33,7 +35,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
 
 const _: () = assert!(ENTRY_BYTES_MAX == crate::record::RECORD_PAYLOAD_BYTES_MAX);
 // A response always has space for the result headers of the largest batch (24 bytes per command, 16
-// per read key), plus one value.
+// per read key), plus one value. Here and below, 4096 and 1024 are generous allowances for framing.
 const _: () = assert!(BATCH_COMMANDS_MAX * 24 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_MAX);
 const _: () = assert!(READ_KEYS_MAX * 16 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_MAX);
 // The largest legal put fits into a batch, and the largest batch into an entry.

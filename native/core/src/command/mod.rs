@@ -31,30 +31,42 @@ pub use requests::{
 };
 pub use split::Split;
 
-/// The values of `CommandHeader.kind`. `proto/command.fbs` describes each command.
+/// The values of `CommandHeader.kind`. `proto/command.fbs` describes each command in full.
 pub mod kind {
     pub const PUT: u8 = 1;
     pub const APPEND: u8 = 2;
     pub const DELETE: u8 = 3;
     pub const INCREMENT: u8 = 4;
     pub const DELETE_RANGE: u8 = 5;
+    /// Conditions and operations that take effect atomically. They follow as sub-commands.
     pub const TRANSACT: u8 = 6;
+    /// Creates a client session, which deduplicates retries.
     pub const REGISTER: u8 = 7;
+    /// Changes a key's TTL.
     pub const TOUCH: u8 = 8;
+    /// Deletes a key if its TTL has run out.
     pub const EXPIRE: u8 = 9;
+    /// Makes the shard record its changes for the next few minutes, for a watch.
     pub const RETAIN_CHANGES: u8 = 10;
     pub const LOCK: u8 = 11;
+    /// Extends the TTL of a lock.
     pub const RENEW: u8 = 12;
     pub const UNLOCK: u8 = 13;
     pub const REDIS: u8 = 14;
+    /// Replaces the cluster's user accounts.
     pub const USERS: u8 = 15;
+    // The conditions of a `TRANSACT` command.
     pub const REVISION_IS: u8 = 16;
     pub const VALUE_IS: u8 = 17;
     pub const EXISTS: u8 = 18;
     pub const ABSENT: u8 = 19;
+    /// A sub-command of `REDIS`: names a key that the request accesses.
     pub const USES: u8 = 20;
+    /// A sub-command of `REDIS`: a key of a preceding WATCH, with its version at that time.
     pub const UNCHANGED: u8 = 21;
+    /// Stores a value under the next key of a numbered sequence.
     pub const JOURNAL: u8 = 32;
+    // The steps of two-phase commit for cross-shard transactions (see `store/txn/mod.rs`).
     pub const PREPARE: u8 = 33;
     pub const IMPORT: u8 = 34;
     pub const DECIDE: u8 = 35;
@@ -62,7 +74,7 @@ pub mod kind {
     pub const FORGET: u8 = 37;
 }
 
-/// The bits of `CommandHeader.flags`.
+/// The bits of `CommandHeader.flags`. The commands that accept each flag are in parentheses.
 pub mod flag {
     /// Return the previous entry (put, delete).
     pub const PREVIOUS: u8 = 1;
@@ -77,14 +89,16 @@ pub mod flag {
     pub const ACL_SCOPED: u8 = 16;
     /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
     pub const CROSS_SHARD: u8 = 32;
-    /// Two bits that select how the leader waits for locked keys (prepare). Execution ignores them.
+    /// Whether the leader waits for locked keys (1), and whether this prepare continues an earlier
+    /// one (2) (prepare). Execution ignores both bits. They overlap `PREVIOUS` and `FROM_END`,
+    /// which prepare does not accept.
     pub const WAIT_MODE: u8 = 1 | 2;
 }
 
 /// The size of an encoded `CommandHeader`.
 pub const COMMAND_HEADER_BYTES: usize = 24;
 
-/// The size of the id that identifies a lock request.
+/// The size of the id that a client chooses for one attempt to acquire a lock.
 pub const LOCK_REQUEST_ID_BYTES: usize = 16;
 
 /// The largest integer that JavaScript represents exactly (`Number.MAX_SAFE_INTEGER`).

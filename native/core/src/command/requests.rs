@@ -14,11 +14,11 @@ const LINEARIZABLE: u8 = 0;
 /// The flag that sets `ReadRequest::wants_absence_tokens`.
 const ABSENCE_TOKENS: u8 = 2;
 /// The flag that requires all keys to come from one point in time, even in a stale read. Such a
-/// read fails if a cross-shard transaction has locked one of its keys, because that value may lag
-/// behind the others.
+/// read fails if a cross-shard transaction has locked one of its keys, because that key's value may
+/// be older than the values of the other keys.
 const POINT_IN_TIME: u8 = 4;
-/// The consistency level that reads from a pinned point-in-time view of several shards, whose id is
-/// in `min_revision`. It is the highest valid level.
+/// The consistency level that reads from a pinned point-in-time view of several shards. The
+/// request's `min_revision` field then holds the id of that view. This is the highest valid level.
 const CROSS_SHARD_SNAPSHOT: u8 = 2;
 
 /// A validated batch of point reads.
@@ -28,8 +28,8 @@ pub struct ReadRequest<'a> {
     pub no_values: bool,
     /// The read must see every write up to this revision. `u64::MAX` means all writes.
     pub required_revision: u64,
-    /// If true, each absent key gets a token in place of a revision. Equal tokens in two reads show
-    /// that the key was not written in between.
+    /// If true, each absent key gets a token in place of a revision. If two reads return the same
+    /// token, the key was not created and deleted again between them.
     pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
     pub cross_shard_snapshot_id: Option<u64>,
@@ -81,10 +81,14 @@ pub struct ParsedScan<'a> {
 /// served. `ChangeRequest` in `proto/command.fbs` describes the fields.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedChangeRequest<'a> {
+    /// The position in the change log from which to read.
     pub position: u64,
     pub first: &'a [u8],
     pub end: &'a [u8],
+    /// A watch may start by sending the current values in `[first, end)`. This is the key at which
+    /// that scan resumes, or empty if none is in progress.
     pub next_unsent_key: &'a [u8],
+    /// Bit n selects the changes of kind n, such as puts or deletes.
     pub kinds: u8,
     pub page_bytes: usize,
     pub keys_only: bool,
@@ -157,6 +161,7 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
+        // Requiring all writes makes every transaction lock block the read.
         required_revision: match table.flags() & POINT_IN_TIME {
             0 => required_revision(table.consistency(), table.min_revision()),
             _ => u64::MAX,

@@ -16,6 +16,7 @@ pub fn verify_root<'a, T: Follow<'a> + Verifiable + 'a>(
     if bytes.len() > bytes_max {
         return Err(BatchError::TooLarge {
             bytes: bytes.len(),
+            // Unknown, because the request has not been parsed.
             commands: 0,
         });
     }

@@ -1,4 +1,5 @@
-//! Fault injection: flips bits in durable WAL frames on an in-memory disk.
+//! Fault injection: flips bits in durable WAL frames on an in-memory disk. A frame is the WAL's
+//! checksummed unit of writing.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,13 +9,12 @@ use super::memory_disk;
 use crate::sys::{MemoryFileSystem, Prng};
 use crate::wal::{FrameLocation, durable_frames};
 
-/// Maximum number of bits flipped at a time. CRC32C always detects up to three flipped bits in a
-/// record.
+/// CRC32C always detects up to three flipped bits, so the injected corruption never goes unnoticed.
 const BITS_MAX: u64 = 3;
 
-/// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame among those that
-/// later WAL data proves to be durable. Returns a one-line description, or an empty string if there
-/// is no such frame.
+/// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame. Only frames that
+/// later WAL data proves to be durable qualify, because recovery takes damage in the others for a
+/// torn write. Returns a one-line description, or an empty string if no frame qualifies.
 ///
 /// @throws ERAFT_DATA_LOCKED if the disk is open
 pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
@@ -53,7 +53,7 @@ fn corruptible_frames(files: &MemoryFileSystem) -> Result<Vec<FrameLocation>, En
         .iter()
         .filter(|path| path.extension().is_some_and(|name| name == "log"));
     let dirs: BTreeSet<&Path> = segments.filter_map(|path| path.parent()).collect();
-    let files_copy = files.clean_copy(); // a copy, so reads are not counted as operations
+    let files_copy = files.clean_copy(); // reads of a copy do not advance the fault counter
     let mut frames = Vec::new();
     for dir in dirs {
         let found = durable_frames(&files_copy, dir)
@@ -70,6 +70,7 @@ fn describe(frame: &FrameLocation, bits: &BTreeSet<(u64, u8)>) -> String {
         .collect();
     let FrameLocation { file, header, .. } = frame;
     let contents = match (header.first_index, header.last_index) {
+        // A frame without log entries has a first index of 0.
         (0, _) => format!("{:?}", header.kind),
         (first, last) => format!("entries {first} to {last} of group {}", header.group),
     };

@@ -1,4 +1,5 @@
-//! Machine-readable causes of engine errors.
+//! Machine-readable causes of engine errors. The *log* is the WAL that all Raft groups of a node
+//! share, and the *store* is the RocksDB state machine.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ pub enum Cause {
     WrongNode { found: u32, expected: u32 },
     /// The data directory belongs to another cluster.
     WrongCluster,
-    /// The subdirectory has files, but the identity file is missing.
+    /// `subdirectory` has files, but the identity file, which names the directory's node and
+    /// cluster, is missing.
     IdentityMissing { subdirectory: &'static str },
     /// The node has taken part in a cluster, but has no log files.
     LogMissing,
@@ -45,11 +47,12 @@ pub enum Cause {
     StoreWriteFailed,
     /// Flushing the store failed.
     StoreFlushFailed,
-    /// Installing a snapshot failed too late to be undone. The next open resumes it.
+    /// Installing a snapshot failed too late to be undone. The install resumes when the data
+    /// directory is next opened.
     SnapshotInstallFailed,
     /// A snapshot or backup file is corrupt at this byte offset.
     SnapshotDamaged { file: PathBuf, offset: u64 },
-    /// The snapshots in a backup do not cover each key exactly once.
+    /// The snapshots in a backup, one per shard, do not cover each key exactly once.
     InvalidBackup(BackupDefect),
 }
 

@@ -1,6 +1,9 @@
-//! The queues through which the engine's threads return data to one JavaScript thread: *results* of
-//! executed log entries, and *responses* to asynchronous requests such as reads. Each request has a
-//! *tag*, a number chosen by the caller, which its response repeats.
+//! The queues through which the engine's threads return data to one JavaScript thread. There are
+//! two:
+//!
+//! - *results*: the outcomes of the write commands in committed log entries, in log order;
+//! - *responses*: the replies to asynchronous requests such as reads. Each request has a *tag*, a
+//!   number chosen by the caller, which its response repeats.
 //!
 //! Notifications are coalesced: after one `notify` call, there is no other until `arm` is called.
 
@@ -23,6 +26,7 @@ pub type Notify = Box<dyn Fn() + Send + Sync>;
 /// `batches` is the number of client command batches in the entry, and `bytes` is the length after
 /// the header. The store writes the first 24 bytes, and `take_results` adds the group.
 pub const RESULT_HEADER_BYTES: usize = 32;
+/// The part of the result header that the store (the key-value state machine) writes.
 const STORE_HEADER_BYTES: usize = 24;
 
 /// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
@@ -44,10 +48,11 @@ struct ResponseQueue {
     in_flight_bytes: usize,
 }
 
-/// The completion queues of one `EngineHandle`. Their size is bounded; see `has_results_capacity`
-/// and `reserve_response`.
+/// The completion queues of one `EngineHandle`, which is one JavaScript thread's access to the
+/// engine. Their size is bounded; see `has_results_capacity` and `reserve_response`.
 pub struct CompletionQueues {
     notify: Option<Notify>,
+    /// True if the next `wake` calls `notify`.
     armed: AtomicBool,
     results: Mutex<VecDeque<GroupResults>>,
     results_bytes: AtomicUsize,
@@ -99,8 +104,8 @@ impl CompletionQueues {
         }
     }
 
-    /// Marks the handle as released: nothing more is queued for it. Wakes the threads that wait for
-    /// its queues to drain.
+    /// Called when the JavaScript thread releases its handle. Nothing more is queued afterwards.
+    /// Wakes the threads that wait for the queues to drain.
     pub fn detach(&self) {
         self.detached.store(true, Ordering::SeqCst);
         self.armed.store(false, Ordering::SeqCst);
@@ -271,7 +276,7 @@ impl CompletionQueues {
     }
 }
 
-/// Copies the results of whole entries from `run` to `out`, adding the group to each header.
+/// Copies the results of as many whole entries as fit to `out`, adding the group to each header.
 /// Returns (bytes written, bytes consumed).
 fn copy_entry_results(group_results: &mut GroupResults, out: &mut [u8]) -> (usize, usize) {
     let start = group_results.taken;
@@ -295,6 +300,7 @@ fn copy_entry_results(group_results: &mut GroupResults, out: &mut [u8]) -> (usiz
 }
 
 /// Returns the length, including the header, of the first entry's results in the store's output.
+/// Reads the header's `bytes` field, at offset 20.
 fn entry_results_length(entry_results: &[u8]) -> usize {
     STORE_HEADER_BYTES
         + u32::from_le_bytes([
@@ -309,6 +315,7 @@ fn entry_results_length(entry_results: &[u8]) -> usize {
 /// appends the payload.
 pub struct Response {
     tag: u32,
+    /// Zero for success, otherwise the number of an `ErrorCode`.
     status: u16,
     pub bytes: Vec<u8>,
 }

@@ -1,5 +1,5 @@
-//! The state that all threads of an engine share: the WAL, the store, the groups, the work queues
-//! and the first fatal error.
+//! The state that all threads of the storage engine share: the WAL, the store (the RocksDB state
+//! machine), the Raft groups, the work queues and the first fatal error.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -35,13 +35,14 @@ pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
     pub executed: AtomicU64,
-    /// The last index whose results were queued for the caller.
+    /// The last index whose command results were queued for delivery to JavaScript.
     pub acknowledged: AtomicU64,
     /// The last index written to RocksDB, and so visible to reads.
     pub applied: AtomicU64,
+    /// The key-value revision, a counter of the group's commands, as of the `applied` index.
     pub revision: AtomicU64,
-    /// The index up to which the caller allows log compaction. Compaction is also limited by the
-    /// store's flushed index.
+    /// The index up to which the Raft layer allows log compaction. Compaction is also limited by
+    /// the store's flushed index.
     pub compactable_index: AtomicU64,
     durable: Mutex<DurableTracker>,
     /// (index, ConfState) pairs in ascending order: the latest applied configuration, followed by
@@ -110,6 +111,7 @@ impl Group {
     ) {
         {
             let mut tracker = self.durable.lock();
+            // No entry remains after the snapshot, so forget the progress of the old log.
             if last_index <= applied.index {
                 tracker.in_flight.clear();
                 tracker.index = 0;
@@ -150,8 +152,9 @@ impl Group {
     }
 }
 
-/// The completion queues of all JavaScript threads, for broadcasting wake-ups. Separate from
-/// `Core`, because the WAL needs it before the core exists.
+/// The queues through which each JavaScript thread receives completed work, listed here so that all
+/// threads can be woken. Separate from `Core`, because the WAL needs this list before `Core`
+/// exists.
 #[derive(Default)]
 pub(crate) struct Subscribers(RwLock<Vec<Weak<CompletionQueues>>>);
 
@@ -175,7 +178,8 @@ impl Subscribers {
     }
 }
 
-/// The real or simulated clock for read snapshot expiry and sync latency.
+/// The real or simulated clock. It measures fsync latency, and how long pinned snapshots have been
+/// idle.
 #[derive(Clone)]
 pub(crate) enum Clock {
     Real(Instant),
@@ -208,11 +212,13 @@ pub(crate) struct Core {
     pub fs: Arc<dyn FileSystem>,
     pub clock: Clock,
     pub identity: Mutex<Identity>,
-    /// The ids of this data directory's recent starts, with which peers detect a rollback.
+    /// The ids of this data directory's recent starts. Peers use them to detect a *rollback*: the
+    /// replacement of the directory by an older copy.
     pub incarnations: Mutex<Incarnations>,
-    /// The groups that their peers have not yet repaired after a suspected rollback, that is, a
-    /// replacement of the data directory by an older copy.
+    /// The groups that have not been repaired from their peers since this start. It begins with all
+    /// groups, and matters only while a rollback is suspected.
     pub unrepaired_groups: Mutex<BTreeSet<u32>>,
+    /// Detects that the data directory was deleted or replaced.
     pub dir_watch: DirWatch,
     /// The current size of the reserve file, a ballast file that is deleted when the disk is full.
     pub reserved_bytes: AtomicU64,
@@ -227,6 +233,7 @@ pub(crate) struct Core {
     pub read_queue: ReadQueue,
     pub maintenance: Maintenance,
     pub snapshots: SnapshotManager,
+    /// Wakes the thread that frees the space of deleted files.
     pub reclaim_signal: StopSignal,
     /// True while the store cannot write because the disk is full; apply retries. Set by
     /// `set_store_full`.
@@ -292,6 +299,7 @@ impl Core {
         self.groups
             .write()
             .entry(id)
+            // The applied index, the revision and the durable index all start at 0.
             .or_insert_with(|| Arc::new(Group::new(id, 0, 0, 0)))
             .clone()
     }
@@ -304,6 +312,7 @@ impl Core {
         let _file_lock = self.maintenance.incarnations_file_lock.lock();
         let mut unrepaired_groups = self.unrepaired_groups.lock();
         unrepaired_groups.remove(&group);
+        // Clear the reason in a copy first, so that the suspicion remains if the write fails.
         let mut incarnations = self.incarnations.lock().clone();
         if unrepaired_groups.is_empty()
             && !std::mem::take(&mut incarnations.rollback_reason).is_empty()

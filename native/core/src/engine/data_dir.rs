@@ -13,7 +13,8 @@ use super::lock::{LOCK_FILE, io_error};
 use super::open::{LOG_DIR, STORE_DIR};
 use crate::sys::FileSystem;
 
-/// The paths that must stay in the data directory, each with its (device, inode) id.
+/// The paths that must stay in the data directory, each with its (device, inode) id at the time the
+/// directory was opened.
 pub(crate) struct DirWatch {
     watched: Vec<(PathBuf, (u64, u64))>,
 }
@@ -42,7 +43,7 @@ impl DirWatch {
                 Err(error) if is_not_found(&error) => {
                     "it was deleted, or its file system was unmounted"
                 }
-                _ => continue, // unchanged, or an inconclusive error
+                _ => continue, // unchanged, or an error that does not prove a deletion
             };
             return Err(files_missing_error(&path.display().to_string(), reason));
         }
@@ -69,7 +70,7 @@ fn is_not_found(error: &io::Error) -> bool {
     )
 }
 
-/// Checks that `dir` already holds a store.
+/// Checks that `dir` is already a formatted data directory, that is, has an identity file.
 ///
 /// @throws ERAFT_DATA_MISSING
 pub(super) fn require_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {

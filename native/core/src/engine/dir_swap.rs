@@ -1,5 +1,5 @@
-//! The directory swap that ends an unsafe recovery: a new data directory, built inside the old one,
-//! replaces its contents.
+//! The directory swap that ends an unsafe recovery (making a new cluster from one surviving node).
+//! A new data directory is built inside the old one, and then replaces the old contents.
 //!
 //! ```text
 //! recovering/        being built; deleted and rebuilt after an interruption
@@ -10,12 +10,13 @@
 //! eraft can write.
 //!
 //! SAFETY: the swap is atomic, even on power loss.
-//! Claim:   `open` sees either all of the old data or all of the new data.
+//! Claim:   `Engine::open` sees either all of the old data or all of the new data.
 //! Why:     the commit point is the rename of `recovering` to `recovered`, after its contents are
-//!          durable. Until then the old files are untouched. Afterwards, `open` first moves the old
-//!          files out and then the new files in. In both moves the identity file goes last, once
-//!          the other renames are durable. The location of the old identity file therefore shows
-//!          how far an interrupted swap got.
+//!          durable. Until then the old files are untouched. Afterwards, `Engine::open` first moves
+//!          the old files out and then the new files in. In each of the two moves, the identity
+//!          file (which names the directory's node and cluster) goes last, once the other renames
+//!          are durable. The location of the old identity file therefore shows how far an
+//!          interrupted swap got.
 //! Assumes: the directory lock is held; `before-recovery` does not exist at the start (`prepare`
 //!          checks this).
 //! Tested:  tests/engine/unsafe_recovery.rs, which interrupts the swap before each operation.
@@ -69,6 +70,7 @@ pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, Engine
         let remedy = format!("delete {}, or move it elsewhere", old_dir.display());
         return reject(reason, &remedy);
     }
+    // `fs.id` returns (device, inode).
     let device = |path: &Path| fs.id(path).map(|id| id.0).map_err(|e| io_error(path, &e));
     for name in [LOG_DIR, STORE_DIR] {
         if device(&dir.join(name))? != device(dir)? {
@@ -121,6 +123,7 @@ pub fn complete_dir_swap(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineEr
 }
 
 fn move_node_files(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), EngineError> {
+    // Two rounds, each made durable: all other files, and then the identity file.
     for names in [&NODE_FILES[..], &[IDENTITY_FILE]] {
         for name in names {
             match fs.rename(&from.join(name), &to.join(name)) {

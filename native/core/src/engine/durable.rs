@@ -7,9 +7,9 @@ use crate::wal::{Wal, WalError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Blocks until the submission is durable. `submitted` is the result of submitting it: its WAL
-/// sequence number, or an error. If `stepped`, the WAL has no thread of its own and is driven on
-/// the calling thread.
+/// Blocks until a write that was submitted to the WAL is durable. `submitted` is the result of the
+/// submitting call: the write's WAL sequence number, or an error. If `stepped` (the simulator's
+/// mode), the WAL has no thread of its own and is driven on the calling thread.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn await_durable(
@@ -26,6 +26,8 @@ pub(super) fn await_durable(
             let message = "no disk space left for the log";
             return Err(EngineError::new(ErrorCode::DiskFull, message));
         }
+        // `wal.step` returns false if it had no work. A failure or a full disk is reported by the
+        // next iteration.
         if !stepped {
             std::thread::sleep(POLL_INTERVAL);
         } else if !wal.step() && wal.failure().is_none() && !wal.progress().disk_full {

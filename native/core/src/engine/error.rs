@@ -11,10 +11,13 @@ use super::cause::Cause;
 pub enum ErrorCode {
     Overloaded = 3,
     DiskFull = 4,
+    /// A pinned snapshot that a read depends on is no longer available. Not about Raft snapshots.
     SnapshotLost = 10,
     Closed = 12,
     WrongShard = 13,
+    /// The changes that a watch asks for are no longer retained.
     HistoryLost = 14,
+    /// A cross-shard transaction has locked the key.
     KeyLocked = 19,
     KeyEmpty = 20,
     KeyTooLarge = 21,
@@ -30,6 +33,7 @@ pub enum ErrorCode {
     DataDamaged = 43,
     DataVersion = 44,
     Io = 45,
+    /// The node has stopped after a fatal error.
     Failed = 48,
     CannotApply = 50,
     DataMissing = 51,

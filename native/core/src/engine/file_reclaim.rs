@@ -1,17 +1,17 @@
 //! Frees the space of large deleted files gradually.
 //!
 //! RocksDB deletes 64 MiB files after each compaction, and old snapshots are deleted too. Freeing
-//! that much at once stalls the file system (see `sys/file_shrinker.rs`). This thread therefore keeps
-//! large files open, so that deleting one only unlinks it. `FileReclaimer` then truncates the file
-//! in small steps.
+//! that much at once stalls the file system (see `sys/file_shrinker.rs`). A background thread, the
+//! *reclaim thread*, therefore keeps large files open, so that deleting one only unlinks it. The
+//! thread then truncates the file in small steps.
 //!
 //! SAFETY: a file that is in use is never truncated.
 //! Claim:   only files without any link are truncated.
 //! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
-//!          only after its last reader has finished. RocksDB keeps a file while a version or an
-//!          iterator references it, and a snapshot is held while it is read
-//!          (`snapshots/catalog.rs`). Another process that still has the file open does see it
-//!          truncated.
+//!          only after its last reader has finished: RocksDB keeps a file while a version or an
+//!          iterator references it, and `snapshots/catalog.rs` keeps a snapshot file while it is
+//!          read.
+//! Limits: another process that still has the file open does see it truncated.
 //! Assumes: WAL segments are not handled here (see `wal/prealloc.rs`).
 //! Tested:  the test below.
 
@@ -53,8 +53,8 @@ impl StopSignal {
     }
 }
 
-/// Body of the reclaim thread. Returns when the engine stops, which frees the remaining files at
-/// once.
+/// Body of the reclaim thread. Returns when the engine stops. The remaining files are then closed,
+/// which frees their space at once.
 pub(crate) fn run(core: &Core) {
     let mut reclaimer = FileReclaimer::new(vec![
         core.dir.join("store"),
@@ -65,7 +65,7 @@ pub(crate) fn run(core: &Core) {
             reclaimer.scan();
         }
         let in_progress = reclaimer.shrinker.shrink_next_chunk();
-        // On a full disk, free all queued files at once.
+        // On a full disk, keep none of the queued files: closing them frees their space at once.
         if core.store_full.load(Ordering::Relaxed) {
             reclaimer.shrinker.keep_newest(0);
         }
@@ -86,6 +86,7 @@ pub(crate) fn run(core: &Core) {
 struct FileReclaimer {
     dirs: Vec<PathBuf>,
     open_files: HashMap<PathBuf, File>,
+    /// The queue of unlinked files that are being truncated.
     shrinker: FileShrinker<File>,
 }
 
@@ -121,7 +122,8 @@ impl FileReclaimer {
             let Ok(metadata) = entry.metadata() else {
                 continue;
             };
-            // The scan also removes other users' access to the files that it finds.
+            // Unrelated to reclaiming: this scan visits every new file anyway, so it also removes
+            // other users' permissions from them.
             restrict_to_owner(&path, &metadata);
             let is_large = metadata.is_file() && metadata.len() >= LARGE_FILE_BYTES;
             if !is_large

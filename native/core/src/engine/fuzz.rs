@@ -26,6 +26,7 @@ pub(crate) const FILES: Target = &[
     ),
     Decoder::new(
         "snapshot-name",
+        // The key is (group, index, term).
         || vec![snapshot_name((1, 0xabc, 3)).into()],
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
@@ -50,11 +51,13 @@ fn fuzz_identity(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
+/// Fuzzes the file that lists a data directory's recent starts, its *incarnations*.
 fn fuzz_incarnations(bytes: &mut [u8]) -> bool {
     fix_trailing_checksum(bytes);
     let Some(mut incarnations) = Incarnations::decode(bytes) else {
         return false;
     };
+    // Record one more start. The argument stands for random bits.
     incarnations.begin(7);
     assert!(incarnations.contains(incarnations.current()));
     assert_eq!(

@@ -2,30 +2,31 @@
 //! when the directory is formatted and validated at every start.
 //!
 //! ```text
-//! 0       8         12        16             32    40              41     44          60
-//! | magic | version | node id | bootstrap id | directory_id | uninitialized | zero | origin id | crc32c |
+//! 0       8         12        16             32             40              41     44          60
+//! | magic | version | node id | bootstrap id | directory id | uninitialized | zero | origin id | crc32c |
 //! ```
 //! 64 bytes, little-endian. `crc32c` covers all preceding bytes.
 //!
-//! - `directory_id`, the directory id, is random, so peers can detect a directory that was emptied and
-//!   formatted again.
+//! - The directory id is random, so peers can detect a directory that was emptied and formatted
+//!   again.
 //! - `uninitialized` is set until the node is about to vote or acknowledge an entry for the first
 //!   time.
 //! - The bootstrap id is a hash of the cluster name and the initial cluster's node ids. Only nodes
 //!   with the same bootstrap id can form a cluster. It differs from the cluster id, which is random
 //!   and part of the replicated state (`store::AppliedPosition`).
+//! - The origin id identifies the backup, or the unsafe recovery (a rebuild from one surviving
+//!   node), that created the directory.
 //!
 //! SAFETY: a cluster restored from a backup never starts empty.
 //! Claim:   nodes restored from one backup accept no other nodes as initial members, not even
 //!          uninitialized ones.
-//! Why:     a restored node's bootstrap id combines the configured hash with the backup's id. A
-//!          node that starts empty with the same configuration has a different bootstrap id and is
-//!          rejected in the handshake. If two of three nodes were not restored, they reach only
-//!          each other, which is not enough to bootstrap. Members of the old cluster are rejected
-//!          in the same way.
-//! Assumes: `origin_id` is the random id of a snapshot or of an unsafe recovery; an uninitialized
-//!          node checks its identity with enough peers before it takes part
-//!          (ts/multiraft/membership/membership.ts).
+//! Why:     a restored node's bootstrap id combines the configured hash with the origin id. A node
+//!          that starts empty with the same configuration has a different bootstrap id and is
+//!          rejected in the handshake, as are members of the old cluster. If two of three nodes
+//!          were not restored, they cannot bootstrap an empty cluster either: an uninitialized node
+//!          must first be confirmed by ceil(n / 2) of its peers, here both.
+//! Assumes: `origin_id` is random; an uninitialized node checks its identity with enough peers
+//!          before it takes part (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
 
 use std::fmt;
@@ -72,7 +73,8 @@ pub fn parse_id(text: &str) -> Option<[u8; 16]> {
 }
 
 /// Combines a configured bootstrap id with `origin_id` to give the bootstrap id of the restored
-/// cluster. The function is its own inverse.
+/// cluster. The function is its own inverse: applied to a restored cluster's id, it returns the
+/// configured one.
 pub fn restored_bootstrap_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
     (u128::from_le_bytes(id) ^ u128::from_le_bytes(origin_id)).to_le_bytes()
 }
@@ -197,6 +199,7 @@ impl Identity {
                 "correct the node id or the data directory",
             );
         }
+        // The caller passes the configured id, so remove the origin id from the stored one.
         if bootstrap_id.is_some_and(|expected| {
             expected != restored_bootstrap_id(self.bootstrap_id, self.origin_id)
         }) {

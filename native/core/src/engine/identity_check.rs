@@ -1,4 +1,5 @@
-//! Startup checks of a data directory's identity. An empty directory receives a new identity.
+//! Startup checks of a data directory's identity file, which names the node and cluster that own
+//! the directory. An empty directory receives a new identity.
 
 use std::io;
 use std::path::Path;
@@ -19,9 +20,9 @@ pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool,
     has_file(fs, dir, IDENTITY_FILE)
 }
 
-/// Durably records a new incarnation (the id of this start, with which peers detect that an older
-/// copy of the directory was put back), if incarnations are tracked. This must happen before the
-/// node sends any message.
+/// Durably records a new *incarnation*, a random id for this start, if `track_incarnations` is set.
+/// Peers use these ids to detect that the directory was replaced by an older copy. Call this before
+/// the node sends any message.
 pub(super) fn begin_incarnation(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -31,8 +32,8 @@ pub(super) fn begin_incarnation(
         return Ok(Incarnations::default());
     }
     let mut incarnations = Incarnations::read(fs, dir)?;
-    // The WAL salt uses the same entropy bytes; the rotation derives a different number.
-    incarnations.begin(options.entropy_u64(24).rotate_left(16));
+    // Other values are derived from the same random bytes; the rotation makes this one differ.
+    incarnations.begin(options.entropy_seed().rotate_left(16));
     incarnations
         .write(fs, dir)
         .map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
@@ -48,8 +49,11 @@ pub(super) fn load_or_create_identity(
     if let Some(identity) = Identity::read(fs, dir)? {
         identity.check(dir, options.node_id, options.bootstrap_id)?;
         if has_file(fs, dir, RESTORING_FILE)? {
+            // A restore writes the identity last. It has thus completed, and only its marker
+            // remains.
             restore::remove_restore_marker(fs, dir)?;
         }
+        // Only an uninitialized node, which has never voted or acknowledged, may lack a log.
         if !identity.uninitialized && !is_nonempty_dir(fs, &dir.join(LOG_DIR))? {
             return Err(incomplete_dir_error(
                 dir,
@@ -75,6 +79,7 @@ pub(super) fn load_or_create_identity(
             ));
         }
     }
+    // Node id 0 means "use the stored id", and none is stored.
     if options.node_id == 0 {
         return Err(data_dir::no_store_error(dir));
     }

@@ -2,8 +2,9 @@
 //!
 //! An *incarnation* is one start. Its id is made of a counter and 40 random bits. Nodes exchange
 //! these ids and remember the latest one of each peer. If a directory is replaced by an older copy
-//! of itself, its peers remember an incarnation that the copy does not contain, which shows that it
-//! may have lost votes and entries. ts/multiraft/membership/incarnations.ts handles that case.
+//! of itself (a *rollback*), the peers remember an incarnation that the copy does not contain. The
+//! node then knows that it may have lost votes and entries. ts/multiraft/membership/incarnations.ts
+//! handles that case.
 //!
 //! ```text
 //! 0       8         12      16              20              24
@@ -25,17 +26,18 @@ const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;
 /// The number of low bits of an incarnation id that are random.
 const RANDOM_BITS: u32 = 40;
-/// Older incarnations are dropped. No peer is expected to miss this many restarts.
+/// The number of incarnations kept. No peer is expected to miss this many restarts.
 const INCARNATIONS_MAX: usize = 1024;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Incarnations {
     /// Incarnation ids, oldest first.
     ids: Vec<u64>,
-    /// This node's information about the other nodes. TypeScript defines its format.
+    /// This node's information about the other nodes, such as their latest incarnations. It is not
+    /// a Raft configuration. TypeScript defines its format.
     pub membership_record: Vec<u8>,
     /// The reason to suspect that this directory was rolled back. Empty if there is none, or once
-    /// all groups are repaired.
+    /// all Raft groups have recovered the lost entries from their peers.
     pub rollback_reason: String,
 }
 
@@ -55,7 +57,7 @@ impl Incarnations {
         sys::write_file_durably(fs, &dir.join(INCARNATIONS_FILE), &self.encode())
     }
 
-    /// Adds a new incarnation.
+    /// Adds a new incarnation, whose random bits are the high bits of `random`.
     pub fn begin(&mut self, random: u64) {
         let previous_counter = self.ids.last().map_or(0, |last| last >> RANDOM_BITS);
         let counter = (previous_counter + 1).min(u64::MAX >> RANDOM_BITS);
@@ -71,7 +73,7 @@ impl Incarnations {
     }
 
     /// Returns true if the incarnation belongs to this directory. Also true for any incarnation
-    /// older than the oldest one retained.
+    /// older than the oldest one retained, because that can no longer be checked.
     pub fn contains(&self, incarnation: u64) -> bool {
         let oldest_counter = self.ids.first().map_or(0, |first| first >> RANDOM_BITS);
         incarnation >> RANDOM_BITS < oldest_counter || self.ids.contains(&incarnation)
@@ -127,12 +129,13 @@ impl Incarnations {
 mod tests {
     use super::*;
 
-    /// A supervisor can restart a crash-looping node a thousand times within an hour or two.
+    /// Goes beyond `INCARNATIONS_MAX`, which a crash-looping node can reach within an hour or two.
     #[test]
     fn an_old_copy_is_detected_after_any_number_of_restarts() {
         let mut original = Incarnations::default();
         for start in 0..3 * INCARNATIONS_MAX as u64 {
             let mut copy = original.clone();
+            // The copy misses this start, and then starts itself with different random bits.
             original.begin(start << 50);
             copy.begin(!start);
             assert!(original.contains(original.current()) && !copy.contains(original.current()));

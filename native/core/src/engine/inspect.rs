@@ -1,5 +1,5 @@
-//! Describes a snapshot, a WAL or a data directory as JSON. It is read-only and takes no lock, so
-//! in a directory that is in use, writes in progress may appear torn.
+//! Describes a snapshot, a backup, a WAL or a data directory as JSON. It is read-only and takes no
+//! lock, so in a directory that is in use, writes in progress may appear torn.
 
 use std::fmt::{Display, Write};
 use std::path::Path;
@@ -102,6 +102,7 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
             object
         }
     };
+    // Explains why the file is not a complete backup. Empty if it is one.
     object.string_field("missingRanges", &defect_text);
     Ok(object)
 }
@@ -111,8 +112,8 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let mut largest_value_bytes = 0;
     let verified = reader.verify_all(&mut |(key, value)| {
         let is_valid = Store::is_valid_row(key, value);
-        // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2
-        // followed by 'h' is the head row of a session.
+        // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2 is a
+        // client session. A session has several rows, so count only its one head row ('h').
         match key.first() {
             Some(3) => keys += 1,
             Some(2) if key.get(1) == Some(&b'h') => sessions += 1,
@@ -132,11 +133,13 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("group", header.group)
         .raw_field("index", header.index)
         .raw_field("term", header.term)
+        // The replicated clock that decides key expiry, as of the last entry.
         .raw_field("time", header.time)
         .raw_field("revision", header.revision)
         .raw_field("nextRevision", header.next_revision)
         .string_field("start", &Hex(&header.start).to_string())
         .string_field("end", &Hex(&header.end).to_string())
+        // True if the rows are cluster metadata rather than client data.
         .raw_field("system", header.system)
         .raw_field("confIndex", header.conf_index)
         .string_field("conf", &Hex(&header.conf).to_string())
@@ -176,7 +179,7 @@ fn log_group_json(state: &GroupState) -> String {
             state
                 .term_runs
                 .last()
-                .map_or(state.compacted_term, |run| run.1),
+                .map_or(state.compacted_term, |&(_, term)| term),
         )
         .raw_field("lastTime", state.last_time)
         .raw_field("nextRevision", state.next_revision)
@@ -197,6 +200,7 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
             .raw_field("nodeId", identity.node_id)
             .string_field("directoryId", &identity.directory_id_hex())
             .raw_field("uninitialized", identity.uninitialized);
+        // The origin id is zero unless the directory was restored or recovered.
         if identity.origin_id != [0; 16] {
             object.string_field("backup", &Hex(&identity.origin_id).to_string());
         }
@@ -215,14 +219,15 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
 
 /// Formats a cluster id. Returns an empty string if the cluster has no id yet.
 fn format_cluster_id(cluster_id: [u8; 16]) -> String {
-    match cluster_id {
-        [0, ..] if cluster_id == [0; 16] => String::new(),
-        _ => Hex(&cluster_id).to_string(),
+    if cluster_id == [0; 16] {
+        return String::new();
     }
+    Hex(&cluster_id).to_string()
 }
 
 /// Describes the store's flushed state. More recent entries are only in the log.
 fn store_json(path: &Path) -> Result<String, EngineError> {
+    // Every RocksDB database has a CURRENT file.
     if !path.join("CURRENT").exists() {
         return Ok("null".to_owned());
     }

@@ -19,11 +19,13 @@ use crate::sys::{self, FileSystem, Lock};
 
 pub const LOCK_FILE: &str = "LOCK";
 
+/// The registry: the directories that this process has locked.
 static OPEN_IN_PROCESS: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
 /// Held while a data directory is open. Released on drop.
 pub struct DirLock {
     file: Option<Box<dyn Lock>>,
+    /// This directory's entry in `OPEN_IN_PROCESS`.
     key: PathBuf,
 }
 
@@ -49,6 +51,8 @@ impl DirLock {
         {
             return Err(locked_error(dir, &std::process::id().to_string()));
         }
+        // Created before the flock, so that an early return drops it and removes the registry
+        // entry.
         let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
         match fs.lock(&path, &format!("{}\n", std::process::id())) {
@@ -65,7 +69,7 @@ impl DirLock {
 
 impl Drop for DirLock {
     fn drop(&mut self) {
-        self.file = None; // unlock before the registry admits the next opener
+        self.file = None; // release the flock before another thread can pass the registry
         OPEN_IN_PROCESS
             .lock()
             .get_or_insert_default()
@@ -73,6 +77,7 @@ impl Drop for DirLock {
     }
 }
 
+/// `holder` is the pid of the lock's holder, or empty if it is unknown.
 fn locked_error(dir: &Path, holder: &str) -> EngineError {
     let is_this_process = holder == std::process::id().to_string();
     let (problem, remedy) = match (holder, is_this_process) {
@@ -106,8 +111,8 @@ pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
     describe_io_error(ErrorCode::Io, path, error)
 }
 
-/// Like `io_error`, for a running node: resource exhaustion becomes ERAFT_DISK_FULL, so that the
-/// caller retries.
+/// Like `io_error`, for a running node. Running out of space, quota, file descriptors or memory
+/// becomes ERAFT_DISK_FULL, the code on which the caller retries.
 pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
     let is_transient = sys::is_resource_exhaustion(error);
     let code = if is_transient {

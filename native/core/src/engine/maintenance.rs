@@ -1,12 +1,13 @@
-//! Background maintenance: flushes the store, compacts the log, writes the incarnations file (the
-//! record of this directory's starts), and manages the reserve file (ballast that is deleted when
-//! the disk is nearly full).
+//! Background maintenance. It flushes the store (RocksDB) and compacts the Raft logs. It also
+//! maintains two files: the *incarnations file*, which lists this data directory's starts, and the
+//! *reserve file*, ballast that is deleted when the disk is nearly full.
 //!
-//! SAFETY: the log is never compacted past the store's flushed index (safety rule 5).
+//! SAFETY: the log is never compacted past the store's flushed index (safety rule 5 in
+//! docs/design-safety.md).
 //! Claim:   after a crash at any time, the log contains every entry after the store's applied
 //!          index.
-//! Why:     `compact_logs` uses the minimum of the index that the caller allows and the flushed
-//!          index, which is read from RocksDB's persisted tier.
+//! Why:     `compact_logs` uses the minimum of the index that the Raft layer allows and the flushed
+//!          index, which is read from RocksDB's files, bypassing its memtables.
 //! Assumes: `Store::flushed_index` never runs ahead of the disk.
 //! Tested:  tests/engine/crash.rs, which crashes between any two steps.
 
@@ -31,9 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Maintenance {
     requests: Mutex<Requests>,
     wake: Condvar,
-    /// Groups whose logs have not yet been compacted as far as the caller allows.
+    /// Groups whose logs have not yet been compacted as far as the Raft layer allows.
     groups_to_compact: Mutex<FxHashSet<u32>>,
-    /// Log bytes executed since this counter last triggered a flush.
+    /// The size of the log entries that the store has executed since this counter last triggered a
+    /// flush.
     unflushed_log_bytes: AtomicU64,
     /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
     /// pending.
@@ -84,8 +86,9 @@ impl Maintenance {
         self.wake.notify_all();
     }
 
-    /// Called after each store write. Checks that the disk still has space to flush the memtables;
-    /// if not, new writes are rejected.
+    /// Called after each store write. Requests a flush if the memtables are large, and checks that
+    /// the disk still has space for one. If it does not, sets `is_reserve_below_target`, which
+    /// makes the node reject new writes.
     pub fn on_store_write(&self, core: &Core) {
         let written = core.store.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
@@ -110,9 +113,10 @@ impl Maintenance {
         }
     }
 
-    /// Returns a flush threshold between `max / 2` and `max` that changes with each flush. Replicas
-    /// receive the same writes, so with a fixed threshold they would all flush at once and no fast
-    /// quorum would remain. In-memory disks use `max`, because their flushes take no time.
+    /// Returns a flush threshold between `max / 2` and `max` that differs by node and changes with
+    /// each flush. Replicas receive the same writes, so with a fixed threshold they would all
+    /// flush, and be slow, at the same time. In-memory disks use `max`, because their flushes take
+    /// no time.
     fn jittered_threshold(&self, core: &Core, max: u64) -> u64 {
         if core.options.memory_disk.is_some() {
             return max;
@@ -184,8 +188,8 @@ pub(super) fn on_close(core: &Core) {
     }
 }
 
-/// Writes the incarnations file. Errors are ignored, because peers send their incarnations again
-/// when they reconnect.
+/// Writes the incarnations file, which also holds the start ids that peers have reported. Errors
+/// are ignored, because peers report their ids again when they reconnect.
 fn write_incarnations(core: &Core) {
     let _file_lock = core.maintenance.incarnations_file_lock.lock();
     let incarnations = core.incarnations.lock().clone();
@@ -195,6 +199,7 @@ fn write_incarnations(core: &Core) {
 /// Releases the reserve if the disk is running out of space. Returns true if it did, in which case
 /// the store must be flushed now.
 fn release_reserve_if_low(core: &Core) -> bool {
+    // A reserve of the minimum size is kept, because the next start needs that space.
     let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::RESERVE_BYTES
         && reserve::is_space_low(&core.dir, core.store.unflushed_bytes());
     if is_low {
@@ -247,6 +252,7 @@ fn run_once(core: &Core, flush: bool) {
     let outcome = if flush {
         core.store.flush()
     } else {
+        // Picks up the flushes that RocksDB has started on its own.
         core.store.refresh_flushed()
     };
     match outcome {
@@ -284,8 +290,9 @@ fn run_once(core: &Core, flush: bool) {
     compact_logs(core);
     core.store.expire_scan_snapshots(core.clock.ms());
     let flushed = |group| core.store.flushed_index(group);
+    // Deletes Raft snapshots that have long been unused and that the flushed state covers.
     core.snapshots.drop_idle(core.clock.ms(), &flushed);
-    let _ = core.store.collect_garbage(); // retried in the next run
+    let _ = core.store.collect_garbage(); // deletes unowned rows; a failure is retried next run
     core.store.update_compaction_throttle();
     core.maintenance
         .store_bytes

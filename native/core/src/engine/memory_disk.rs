@@ -14,7 +14,8 @@ use super::open::STORE_DIR;
 use crate::store::MemoryDisk;
 use crate::sys::MemoryFileSystem;
 
-/// One disk. `store` holds RocksDB's files, and `files` holds all others, including the WAL.
+/// One disk, in two parts. `store` holds the files of the store, which is RocksDB. `files` holds
+/// all others, including the WAL.
 #[derive(Clone)]
 pub(crate) struct NamedDisk {
     pub files: Arc<MemoryFileSystem>,
@@ -55,7 +56,7 @@ pub fn memory_store(name: &str) -> Result<MemoryDisk, EngineError> {
     Ok(disk(name)?.store)
 }
 
-/// Limits the disk's file system and its RocksDB tables to `bytes` each. `None` removes the limit.
+/// Limits each of the disk's two parts (see `NamedDisk`) to `bytes`. `None` removes the limit.
 pub fn limit_memory_disk(name: &str, bytes: Option<u64>) -> Result<(), EngineError> {
     let disk = disk(name)?;
     disk.files.set_capacity(bytes);
@@ -63,8 +64,8 @@ pub fn limit_memory_disk(name: &str, bytes: Option<u64>) -> Result<(), EngineErr
     Ok(())
 }
 
-/// Overrides `SESSIONS_MAX`, the sessions kept per group, for stores that are later opened on the
-/// disk.
+/// Sets the number of client sessions (which deduplicate retried writes) that each Raft group
+/// keeps. Affects the stores that are opened on the disk later.
 pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineError> {
     disk(name)?.store.set_sessions_max(sessions);
     Ok(())
@@ -98,12 +99,12 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns the membership record (the node's information about its peers) that is persisted on the
-/// disk.
+/// Returns the node's saved information about its peers, such as the ids of their latest starts. It
+/// is kept in the incarnations file, next to the ids of the node's own starts.
 ///
 /// @throws ERAFT_DATA_MISSING if the disk has no data directory
 pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
-    let files = disk(name)?.files.clean_copy(); // a copy, so reads are not counted as operations
+    let files = disk(name)?.files.clean_copy(); // reads of a copy trigger no injected faults
     let dir = find_data_dir(name, &files)?;
     Ok(Incarnations::read(&files, &dir)?.membership_record)
 }

@@ -2,10 +2,10 @@
 //! groups, and the store, which is the RocksDB state machine. It also runs their background
 //! threads. Each JavaScript thread accesses the engine through its own `EngineHandle`.
 //!
-//! Input: `Options`, then WAL submissions, apply requests and reads from any number of handles.
-//! Output: WAL sequence numbers, queued results and responses, and a coalesced notification when
-//! there is something to poll.
-//! Out of scope: commitment and leadership (`ts/raft`, `ts/multiraft`), and N-API
+//! Input: `Options`, then WAL writes, apply requests and reads from any number of handles.
+//! Output: sequence numbers that show which WAL writes are durable, the results of applied
+//! commands, the responses to reads, and a coalesced notification when there is something to poll.
+//! Out of scope: deciding what is committed and who leads (`ts/raft`, `ts/multiraft`), and N-API
 //! (`native/binding`).
 //! May import: `wal`, `store`, `snapshot`, `command`, `record`, `sys`.
 //!
@@ -165,7 +165,7 @@ impl Engine {
         if flush && core.failure().is_none() {
             // Errors are ignored: the next start replays the missing entries from the log.
             for group in core.groups.read().keys() {
-                let _ = core.store.write(*group, false);
+                let _ = core.store.write(*group, /* no_slowdown */ false);
             }
             let _ = core.store.flush();
         }
@@ -182,10 +182,11 @@ impl Engine {
             let disk = memory_disk::disk(&name)?;
             Ok((name, disk.files))
         })?;
-        // Cut off the disk first, so that closing the WAL cannot make more data durable.
+        // Take the crashed copy first, and fail all further operations on the original. Closing the
+        // WAL then cannot make more data durable.
         memory_disk::replace_files(&name, files.crash(seed));
         files.fail_at(files.operation_count() + 1, Fault::PowerLoss);
-        self.close(false);
+        self.close(/* flush */ false);
         Ok(())
     }
 
@@ -217,7 +218,7 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        self.close(false);
+        self.close(/* flush */ false);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Opens a data directory: validates its identity, opens the WAL and the store, and checks that
-//! they match.
+//! Opens a data directory: validates its identity file (which names its node and cluster), opens
+//! the WAL and the store (RocksDB), and checks that they match.
 //!
 //! Formatting is crash-safe because the identity file is made durable before the WAL and the store
 //! are created. A directory with data but no identity file was therefore damaged externally.
@@ -31,8 +31,8 @@ pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
-/// If the store is configured to flush very often, so that it opens quickly, new WAL segments stay
-/// small until the WAL exceeds this size.
+/// New WAL segments stay small until the WAL exceeds this size, because a small WAL opens quickly.
+/// Used only if the store is configured to flush very often, which keeps the WAL short.
 const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
 /// the first split.
@@ -43,6 +43,7 @@ pub const META_GROUP: u32 = 1;
 pub struct GroupRecovery {
     pub log: GroupState,
     pub applied: AppliedPosition,
+    /// The last index whose effects RocksDB has flushed to disk.
     pub flushed: u64,
     /// True if the log was damaged and ended before the store's flushed index. The log is now empty
     /// and starts after that index.
@@ -61,6 +62,8 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
         Some(disk) => disk.files.clone(),
         None => Arc::new(RealFileSystem),
     };
+    // An unsafe recovery builds a new directory that is swapped in below. During that swap, the
+    // identity file may be absent.
     if options.must_exist && !dir_swap::is_committed(&*fs, &dir)? {
         data_dir::require_store(&*fs, &dir)?;
     }
@@ -91,6 +94,7 @@ fn open_locked(
     lock: DirLock,
 ) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
     let identity = load_or_create_identity(&*fs, &dir, &options)?;
+    // Records this start, so that peers can detect a rollback to an older copy of the directory.
     let incarnations = begin_incarnation(&*fs, &dir, &options)?;
     let clock = if options.stepped {
         Clock::Simulated(Arc::new(AtomicU64::new(0)))
@@ -107,10 +111,12 @@ fn open_locked(
     let open_wal = || open_log(&fs, &dir, &options, &clock, &subscribers, &store);
     let (wal, mut logs) =
         reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+    // Restarts each corrupt log that no longer matches the store after the store's flushed index.
     let store_ahead = repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
     let mut recovered = check_log_matches_store(&dir, &store, logs)?;
     for group in &mut recovered {
         group.store_ahead = store_ahead.contains(&group.log.group);
+        // After a suspected rollback, every log may lack entries, so report each one as damaged.
         if group.log.damage.is_none() && !incarnations.rollback_reason.is_empty() {
             group.log.damage = Some(Damage {
                 description: incarnations.rollback_reason.clone(),
@@ -118,6 +124,7 @@ fn open_locked(
             });
         }
     }
+    // The catalog lists the Raft snapshot files.
     let catalog = Catalog::load(&*fs, &dir, &|group| store.applied(group).index)?;
     let groups = recovered
         .iter()
@@ -176,7 +183,7 @@ fn open_log(
         threads: !options.stepped,
         direct_io: options.direct_io,
         busy_poll: Duration::from_micros(options.poll_micros),
-        salt: options.entropy_u64(24),
+        salt: options.entropy_seed(),
         repair_groups: match options.repair {
             true => groups_to_repair(store),
             false => Vec::new(),
@@ -214,7 +221,8 @@ pub(super) fn open_store(
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,
         memory_disk: in_memory_disk,
-        snapshot_id_seed: options.entropy_u64(24).rotate_left(32),
+        // Other values are derived from the same random bytes; the rotation makes this one differ.
+        snapshot_id_seed: options.entropy_seed().rotate_left(32),
         limits: StoreLimits {
             read_snapshots_max: options.read_snapshots_max,
             read_snapshot_idle_ms: options.read_snapshot_idle_ms,
@@ -232,7 +240,7 @@ pub(super) fn open_store(
 }
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes
-/// (safety rule 4). Otherwise the log or the store has been replaced.
+/// (safety rule 4 in docs/design-safety.md). Otherwise the log or the store has been replaced.
 fn check_log_matches_store(
     dir: &Path,
     store: &Store,

@@ -12,13 +12,15 @@ pub struct Options {
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
     pub node_id: u32,
-    /// The directory id (a random id that distinguishes this data directory from all others) to use
-    /// when formatting. Zero derives it from `entropy`.
+    /// The id to give the data directory when it is formatted. Peers use it to tell this directory
+    /// from all others. Zero derives it from `entropy`.
     pub directory_id: u64,
-    /// A hash of the cluster name and the initial cluster. `None` accepts the stored value, or
-    /// derives one from `entropy` when formatting.
+    /// A hash of the cluster name and the initial cluster's node ids; only nodes with the same
+    /// value can form a cluster. `None` accepts the stored value, or derives one from `entropy`
+    /// when formatting.
     pub bootstrap_id: Option<[u8; 16]>,
-    /// Random bytes, new at each start. They seed generated ids and the WAL salt.
+    /// Random bytes, new at each start. They seed generated ids, and the salt that tells new WAL
+    /// data from stale bytes in a reused file.
     pub entropy: [u8; 32],
     /// If true, no threads are started and all work happens in `EngineHandle::step`. The simulator
     /// uses this.
@@ -42,26 +44,30 @@ pub struct Options {
     pub direct_io: bool,
     /// How long the WAL thread busy-polls for new work before it sleeps.
     pub poll_micros: u64,
+    /// The size of RocksDB's block cache.
     pub cache_bytes: usize,
     pub memtable_bytes: usize,
     pub compression: Compression,
     /// Must be at least 1, except in stepped mode.
     pub read_threads: usize,
-    /// The largest batch of executed entries that may be written to RocksDB on the caller's thread.
-    /// Zero leaves all apply work to the apply thread.
+    /// Limits the apply work that runs *inline*, on the calling JavaScript thread instead of the
+    /// apply thread. Up to this many bytes are written to RocksDB inline, and up to
+    /// `EXECUTE_INLINE_FACTOR` times as many bytes of entries are executed in memory inline. Zero
+    /// disables both.
     pub inline_bytes_max: usize,
     /// `EngineHandle::submit` rejects log entries while more WAL bytes than this are unsynced.
     pub queue_bytes_max: u64,
-    /// Apply waits while a handle has this many bytes of command results that JavaScript has not
-    /// taken yet.
+    /// Applying pauses while a JavaScript thread has not yet taken this many bytes of results, the
+    /// outcomes of applied write commands.
     pub results_bytes_max: usize,
-    /// Reads are rejected while a handle has this many bytes of pending or untaken responses.
+    /// A JavaScript thread's reads are rejected while its pending reads and their untaken responses
+    /// add up to this many bytes.
     pub responses_bytes_max: usize,
     /// The store is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: u64,
     /// Maximum number of RocksDB snapshots that scans may pin at a time.
     pub read_snapshots_max: usize,
-    /// An unused read snapshot is released after this time.
+    /// A RocksDB snapshot that a scan has pinned is released after being unused for this time.
     pub read_snapshot_idle_ms: u64,
 }
 
@@ -78,6 +84,11 @@ impl Options {
             0 => self.entropy_u64(16).max(1),
             directory_id => directory_id,
         }
+    }
+
+    /// Returns a random number that is constant for this start, and independent of the ids above.
+    pub(crate) fn entropy_seed(&self) -> u64 {
+        self.entropy_u64(24)
     }
 
     /// Returns the eight bytes of `entropy` at byte `offset`.

@@ -18,32 +18,34 @@ use crate::store::{ReadSnapshot, ReadTier};
 use crate::wal::WalError;
 
 pub(crate) enum ReadRequest {
-    /// A `ReadBatch` of point reads, on the same RocksDB snapshot as the other batches of its
-    /// `EngineHandle::read` call.
+    /// An encoded `ReadBatch` of point reads. All batches of one `EngineHandle::read` call share
+    /// the RocksDB `snapshot`.
     Read {
         snapshot: ReadSnapshot,
         batch: Vec<u8>,
     },
     /// A `ScanRequest`.
     Scan { group: u32, request: Vec<u8> },
-    /// A `ChangeRequest`: one page of the change log, from which watches are served.
+    /// A `ChangeRequest`: one page of the change log, the group's recent key changes, from which
+    /// watches are served.
     Changes { group: u32, request: Vec<u8> },
     /// A search for expired keys.
     Expired { group: u32 },
-    /// Measures the live size of about `bytes` of data, starting at `start_key`.
+    /// Scans about `bytes` of live keys and values from `start_key`. Responds with their exact size
+    /// and the last key scanned.
     MeasureSize {
         group: u32,
         start_key: Vec<u8>,
         bytes: usize,
     },
-    /// Log records `from..=to`: whole records up to `bytes_max`, but at least one.
+    /// The encoded log entries `from..=to`: whole entries up to `bytes_max`, but at least one.
     Fetch {
         group: u32,
         from: u64,
         to: u64,
         bytes_max: usize,
     },
-    /// One part of a snapshot. `bytes` is its estimated size.
+    /// One part of a Raft snapshot file. `bytes` is the part's estimated size.
     SnapshotPart {
         id: SnapshotId,
         part_number: u32,
@@ -52,8 +54,9 @@ pub(crate) enum ReadRequest {
 }
 
 impl ReadRequest {
-    /// Returns the bytes to reserve while the request is in flight: its own size, or the expected
-    /// response size for bulk reads.
+    /// Returns the bytes that count against the caller's memory limit while the request is in
+    /// flight: the request's own size, or the expected response size for log entries and snapshot
+    /// parts.
     fn bytes(&self) -> usize {
         match self {
             ReadRequest::Read { batch, .. } => batch.len(),
@@ -72,6 +75,7 @@ struct Job {
     request: ReadRequest,
     reserved_bytes: usize,
     tag: u32,
+    /// The queues of the JavaScript thread that receives the response.
     completions: Arc<CompletionQueues>,
 }
 
@@ -105,7 +109,8 @@ impl ReadQueue {
                 });
                 self.wake.notify_one();
             }
-            Err(error) => completions.push_response(Response::from_error(tag, &error), None),
+            Err(error) => completions
+                .push_response(Response::from_error(tag, &error), /* reserved */ None),
         }
     }
 }
@@ -146,6 +151,7 @@ fn serve(core: &Core, job: Job) {
     let outcome = match job.request {
         ReadRequest::Read { snapshot, batch } => core
             .store
+            // `ReadTier::All` allows reading from disk, not only from caches.
             .read(&snapshot, &batch, ReadTier::All, &mut response.bytes)
             .map(drop)
             .map_err(|e| store_error(&e)),

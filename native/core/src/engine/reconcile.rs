@@ -1,17 +1,17 @@
-//! Startup reconciliation of the WAL and the store. Completes the snapshot installs, splits and
-//! replica removals that a crash interrupted, before any group is reported to the caller. A split
-//! moves the upper keys of a *parent* group to a new *child* group.
+//! Startup reconciliation of the WAL and the store (RocksDB). Completes the snapshot installs,
+//! splits and replica removals that a crash interrupted, before any group is reported to the
+//! caller. A split moves the upper keys of a *parent* group to a new *child* group.
 //!
 //! SAFETY: a group created by a split is never lost.
 //! Claim:   after opening, the store has state for every group whose log starts after a split.
 //! Why:     RocksDB runs without its own WAL, so a crash can lose the child's state although the
 //!          child's log is already durable. A split writes the parent's and the child's state
 //!          atomically, so the crash has also reverted the parent. The parent's log still contains
-//!          the split entry, because a log is compacted only up to the flushed index and a replica
-//!          removal flushes first. The split was applied here before, so it and all earlier entries
-//!          are committed, and it is safe to apply them again.
-//! Assumes: `engine/maintenance.rs` and `store/shard/removal.rs` keep that order. If no log contains the split
-//!          entry, `open` rejects the data directory.
+//!          the split entry, because a log is compacted only up to the flushed index, and is
+//!          deleted only after a flush. This node has applied the split entry before, so that entry
+//!          and all earlier ones are committed, and may be applied again.
+//! Assumes: `engine/maintenance.rs` and `store/shard/removal.rs` flush before they discard log
+//!          entries. If no log contains the split entry, `open` rejects the data directory.
 //! Tested:  tests/engine/split.rs and tests/engine/remove.rs, with a power loss at every file
 //!          operation.
 
@@ -49,10 +49,12 @@ pub(super) fn open_and_reconcile(
                 await_durable(&wal, stepped, submitted)
                     .map_err(|error| reconcile_error(dir, &error))
             };
-            // `|` rather than `||`, because both steps must run.
+            // The second step restarts each log at the position that a snapshot install or a split
+            // saved in the store. `|` rather than `||`, because both steps must run.
             finish_removals(fs, dir, (store, &wal), &logs, &wait_durable)?
                 | apply_pending_log_bases(store, &wal, &logs, &wait_durable)?
         };
+        // Reopen the WAL, because `logs` no longer describes it.
         if changed {
             wal.close().map_err(|e| log_error(&dir.join(LOG_DIR), &e))?;
             drop(wal);
@@ -62,7 +64,7 @@ pub(super) fn open_and_reconcile(
         for log in &logs {
             rebuilt |= rebuild_split_child(store, &wal, &logs, log)?;
         }
-        store.take_split_children(); // `open` reports these children with all other groups
+        store.take_split_children(); // discarded: they are reported with all recovered groups
         if !rebuilt {
             return Ok((wal, logs));
         }
@@ -71,10 +73,10 @@ pub(super) fn open_and_reconcile(
 
 /// Deletes the logs and snapshot files of removed replicas. Returns true if there were any.
 ///
-/// Besides unfinished removals, this covers a removed group that has log entries but no state in
-/// the store. Such entries belong to the removed replica, and have reappeared because of WAL
-/// corruption. A replica that was created again after the removal looks different: it has either
-/// state in the store, or a vote and no entries.
+/// Besides unfinished removals, this covers *leftovers*: log entries of a removed group that has no
+/// state in the store. WAL corruption can make such entries reappear. A replica that was created
+/// again after the removal is never taken for a leftover, because it either has state in the store
+/// or has no entries.
 fn finish_removals(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -111,6 +113,7 @@ fn rebuild_split_child(
     logs: &[GroupState],
     child: &GroupState,
 ) -> Result<bool, EngineError> {
+    // A log that starts at index 1 needs no state, because it can be replayed from the start.
     let has_state =
         |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
     if has_state(child) {
@@ -134,9 +137,11 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
     if index <= parent.compacted_index || index > parent.last_index {
         return false;
     }
+    // A byte limit of 0 still reads one entry.
     let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
         return false;
     };
+    // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
     record::records_trusted(&bytes).flatten().any(|record| {
         let header = record.header();
         let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));

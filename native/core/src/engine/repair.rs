@@ -1,19 +1,22 @@
-//! Makes a corrupt log consistent with the store again, when a data directory is opened for log
-//! repair: the replica keeps the readable (*salvaged*) entries, and gets the rest from its peers.
+//! Makes a corrupt log consistent with the store (RocksDB) again, when a data directory is opened
+//! for log repair: the replica keeps the readable (*salvaged*) entries, and gets the rest from its
+//! peers.
 //!
 //! SAFETY: applied entries are never requested again, and never replaced by entries from the
 //! salvaged log.
 //! Claim:   after opening, compacted <= applied <= last index, and the log is contiguous.
-//! Why:     the store contains only committed entries. If the salvaged log has the same term at the
-//!          store's flushed index, it agrees with the store on all earlier entries (Raft's Log
-//!          Matching property). The log is restarted after that index, durably and before it is
-//!          used, in three cases. (1) The log ends before that index. (2) It has a different term
-//!          there: an uncommitted entry whose replacement was lost in the corruption. (3) It ends
-//!          at that index, but its last time and revision come from later, lost entries. The node
-//!          must have seen the term of the applied entry, so the hard state is raised to that term.
-//!          A vote in that term is lost; the replica consults its peers before it votes again.
-//! Assumes: `Wal::rebase`; a replica that is reported as damaged neither votes nor acknowledges
-//!          until it is repaired.
+//! Why:     the store contains only committed entries. Let F be its flushed index, which at startup
+//!          is also its applied index. If the salvaged log has the store's term at F, it agrees
+//!          with the store on all earlier entries (Raft's Log Matching property). In three cases
+//!          the log is emptied and restarted after F, durably and before it is used. (1) The log
+//!          ends before F. (2) It has a different term at F: an uncommitted entry whose replacement
+//!          was lost in the corruption. (3) It ends at F, but the two counters that the log carries
+//!          from entry to entry, the replicated clock (`last_time`) and the next key-value
+//!          revision, come from later, lost entries. Separately, the hard state is raised to the
+//!          term of entry F, which the node must have seen. Any vote in that term is forgotten, so
+//!          the replica consults its peers before it votes again.
+//! Assumes: `Wal::rebase` restarts a log after the given index; a replica that is reported as
+//!          damaged neither votes nor acknowledges until it is repaired.
 //! Tested:  tests/engine/repair.rs.
 
 use std::collections::BTreeSet;
@@ -25,7 +28,8 @@ use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
 /// Restarts each damaged log after the store's flushed index, if the salvaged log does not match
-/// the store there. Returns the groups whose log lacked the flushed entry. Blocks.
+/// the store there. Returns the groups whose log lacked the flushed entry. Blocks. If `stepped`,
+/// the WAL has no thread and is driven by this call.
 ///
 /// @throws ERAFT_IO, ERAFT_DISK_FULL
 pub(super) fn rebase_damaged_logs(
@@ -43,12 +47,14 @@ pub(super) fn rebase_damaged_logs(
         let (applied, flushed) = (store.applied(log.group), store.flushed_index(log.group));
         let (time, next_revision) = (applied.time, applied.revision + 1);
         let term_matches = term_at(log, flushed) == Some(applied.term);
+        // False in case (3) above.
         let tail_is_consistent =
             flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
         let wait_durable = |submitted: Result<u64, WalError>| {
             await_durable(wal, stepped, submitted).map_err(|error| repair_error(dir, &error))
         };
         if log.hard_state.term < applied.term {
+            // A vote of 0 means no vote.
             (log.hard_state.term, log.hard_state.vote) = (applied.term, 0);
             let hard_states = vec![(log.group, log.hard_state)];
             wait_durable(wal.submit(Batch {
@@ -60,11 +66,13 @@ pub(super) fn rebase_damaged_logs(
         if flushed == 0 || flushed < log.compacted_index || term_matches && tail_is_consistent {
             continue;
         }
+        // `None`: no new membership configuration is recorded.
         wait_durable(wal.rebase(log.group, flushed, applied.term, time, next_revision, None))?;
         (log.compacted_index, log.compacted_term) = (flushed, applied.term);
         (log.last_index, log.last_time) = (flushed, time);
         log.next_revision = next_revision;
         log.hard_state.commit = log.hard_state.commit.max(flushed);
+        // The terms and sizes of the retained entries: none remain.
         log.term_runs.clear();
         log.sizes.clear();
         if !term_matches {
@@ -80,6 +88,7 @@ fn term_at(log: &GroupState, index: u64) -> Option<u64> {
     if index == log.compacted_index {
         return Some(log.compacted_term);
     }
+    // A run is a sequence of entries with the same term.
     let runs = log.term_runs.iter().rev();
     let run = runs
         .into_iter()

@@ -1,4 +1,5 @@
-//! Synchronously replays a group's log into a store that no other thread is using.
+//! Synchronously replays a Raft group's log into a store (the RocksDB state machine) that no other
+//! thread is using.
 
 use super::core::store_error;
 use super::error::{EngineError, ErrorCode};
@@ -19,7 +20,9 @@ pub(super) fn replay(
     last_index: u64,
 ) -> Result<(), EngineError> {
     let mode = ApplyMode {
+        // No client waits for the results of these commands.
         wants_results: false,
+        // Wait for RocksDB stalls and disk reads instead of failing.
         no_slowdown: false,
     };
     let mut next_index = store.applied(group).index + 1;
@@ -27,9 +30,15 @@ pub(super) fn replay(
         let entries = wal.read(group, next_index, last_index, READ_BATCH_BYTES);
         let entries = entries
             .map_err(|e| replay_error(next_index, ErrorCode::DataDamaged, &e.to_string()))?;
+        // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.
         let mut records = record::records_trusted(&entries).map_while(Result::ok);
         let applied = store
-            .apply(group, &mut records, mode, &mut Vec::new())
+            .apply(
+                group,
+                &mut records,
+                mode,
+                /* results */ &mut Vec::new(),
+            )
             .map_err(|error| match error {
                 StoreError::InvalidEntry { .. } => {
                     replay_error(next_index, ErrorCode::CannotApply, &error.to_string())

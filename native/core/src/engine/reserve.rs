@@ -2,19 +2,20 @@
 //! the node can still start and flush.
 //!
 //! Opening a data directory needs some space, for RocksDB's manifest and a new WAL segment. Without
-//! it, a cluster with full disks could not elect a leader after a restart, or serve reads. The file
-//! is therefore deleted at the start of `open`, and created again at the end, as large as space
-//! allows.
+//! that space, a cluster with full disks could not elect a leader after a restart, or serve reads.
+//! The file is therefore deleted at the start of `Engine::open`, and created again at the end, as
+//! large as space allows.
 //!
 //! SAFETY: reads keep working while the disks of a cluster are full.
 //! Claim:   committed entries are still applied, so linearizable reads complete.
 //! Why:     applying needs only memory until RocksDB must flush a full memtable; if that flush
-//!          fails, RocksDB rejects all writes. While the store accepts writes, the reserve is
-//!          therefore kept as large as the unflushed data. When the disk runs low (`is_space_low`),
-//!          the reserve is released for one last flush, and new writes are rejected until it is
-//!          restored. Entries that are already in flight go into an empty memtable.
-//! Limits:  another process may take the released space before the flush, and the memtable may
-//!          briefly outgrow the reserve.
+//!          fails, RocksDB rejects all writes. In normal operation, the reserve is therefore kept
+//!          as large as the unflushed data. When the disk runs low (`is_space_low`), the reserve is
+//!          released for one last flush, and the node rejects new client writes until the reserve
+//!          is back. That flush empties the memtable, which leaves room for the entries that were
+//!          already proposed.
+//! Limits: another process may take the released space before the flush, and the memtable may
+//! briefly outgrow the reserve.
 //! Tested:  test/cluster/disk.test.ts, which reads while the disk is full.
 
 use std::io::{self, IoSlice};
@@ -23,12 +24,15 @@ use std::path::Path;
 use crate::sys::{self, FileSystem, OpenMode};
 
 pub(super) const RESERVE_FILE: &str = "reserve";
-/// The space needed to open the data directory.
+/// The size of the reserve while little data is unflushed: the space needed to open the data
+/// directory.
 pub(super) const RESERVE_BYTES: u64 = 1024 * 1024;
+/// If even this size does not fit, `reserve_up_to` creates no file.
 const RESERVE_BYTES_MIN: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Returns the target size of the reserve for a store with this much unflushed data.
+/// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. It is
+/// one step larger than needed, to leave room for further writes.
 pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
     match unflushed_bytes {
         0..RESERVE_BYTES => RESERVE_BYTES,

@@ -1,15 +1,15 @@
 //! Restores a backup into a new data directory, for a node of a new cluster.
 //!
 //! SAFETY: a partly restored directory is never opened as a node.
-//! Claim:   after a crash the directory is empty, is rejected by `open`, or opens with the complete
-//!          backup.
+//! Claim:   after a crash the directory is empty, is rejected by `Engine::open`, or opens with the
+//!          complete backup.
 //! Why:     the backup is verified before the directory is created. Then three things become
-//!          durable in order: the marker file, the store, and the identity file. A directory with
-//!          the marker but no identity is rejected, and can be restored into again. A directory
-//!          with both is complete, and `open` removes the marker before serving.
-//! Assumes: the log's start position is saved with the restored state (`start_new_history`), so
-//!          the log starts after the backup; the directory was empty, which is checked under its
-//!          lock.
+//!          durable in order: the marker file, the store (RocksDB), and the identity file, which
+//!          names the node and cluster. A directory with the marker but no identity is rejected,
+//!          and can be restored into again. A directory with marker and identity is complete, and
+//!          `Engine::open` removes the marker before serving.
+//! Assumes: the log's start position is saved with the restored state (`start_new_history`), so the
+//!          log starts after the backup; the directory was empty, which is checked under its lock.
 //! Tested:  tests/engine/restore.rs, with a power loss at every file operation.
 
 use std::io;
@@ -36,9 +36,9 @@ use crate::sys::{self, FileSystem, RealFileSystem};
 /// The marker file that exists while a restore is in progress.
 pub const RESTORING_FILE: &str = "restoring";
 
-/// A restored cluster's revisions start this far above the backup's. The old cluster kept running
-/// after the backup, and a revision that a client remembers from it (as an ETag or in a condition)
-/// must not match a different value here.
+/// A restored cluster's key revisions start this far above the backup's. The old cluster may have
+/// issued more revisions after the backup, and clients may remember them (as an ETag or in a
+/// condition). Reusing one for a different value would make such a condition match wrongly.
 const REVISIONS_SKIPPED: u64 = 1 << 32;
 /// Half of 2^53, the limit of JavaScript's exact integers. The other half is left for the new
 /// cluster's revisions.
@@ -51,6 +51,7 @@ const NEXT_REVISION_MAX: u64 = 1 << 52;
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
 pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
+    // The bootstrap id is a hash of the new cluster's name and initial members.
     if options.bootstrap_id.is_none() {
         return Err(EngineError::new(
             ErrorCode::Config,
@@ -77,9 +78,11 @@ pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<
     )?;
     let backup_id = shards[0].header().id; // unique to this backup
     create_cluster_dir(options, backup_id, |store| {
+        // The keys of all shards are collected in `merged`, which no group uses yet.
         let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
+            // The last argument: only the meta group's client sessions and users are kept.
             let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
             load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }
@@ -133,7 +136,7 @@ pub(super) fn check_restorable(
 }
 
 /// Formats `options.dir`, which must be missing or empty, for a node of a new cluster. `populate`
-/// writes the initial state to the store and returns the configuration. The random `origin_id`
+/// writes the initial state to the store and returns the Raft configuration. The random `origin_id`
 /// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn create_cluster_dir(
     options: Options,
@@ -173,7 +176,7 @@ pub(super) fn create_cluster_dir(
     remove_restore_marker(&*fs, &dir)?;
     drop(lock);
     // Open the directory once, which creates its log and checks the result.
-    Engine::open(options)?.close(true);
+    Engine::open(options)?.close(/* flush */ true);
     Ok(())
 }
 
@@ -200,7 +203,7 @@ pub(super) fn load_snapshot(
             staged,
             key_range_of(header),
             applied_position_of(header),
-            &[],
+            /* log_base: none */ &[],
         )
         .map_err(|e| store_error(&e))
 }
@@ -214,6 +217,7 @@ fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
         cluster_id: [0; 16],
         ..before
     };
+    // The log's starting point, with `conf` as the configuration at the applied index.
     let base = LogBase::after(&applied, (applied.index, conf));
     store
         .override_applied_position(META_GROUP, applied, &base.encode())

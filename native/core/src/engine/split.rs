@@ -1,6 +1,6 @@
-//! Finishes the shard splits that the store has applied. A split moves the upper keys of a *parent*
-//! group to a new *child* group. This module starts the child's log after the split entry, and
-//! reports the child to the TypeScript code that runs the replicas.
+//! Finishes the shard splits that the store (the RocksDB state machine) has applied. A split moves
+//! the upper keys of a *parent* Raft group to a new *child* group. This module starts the child's
+//! log after the split entry, and reports the child to the TypeScript code that runs the replicas.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -20,28 +20,29 @@ pub(crate) struct SplitChildren {
 }
 
 impl SplitChildren {
-    /// Takes the children that have not been reported yet.
+    /// Takes the children that the TypeScript code has not received yet.
     pub fn take(&self) -> Vec<SplitChild> {
         std::mem::take(&mut self.unreported.lock())
     }
 }
 
-/// Returns true if a split has created a child that has not been reported yet. The store makes a
-/// split visible just before `publish_children` runs, so children that are still queued in the
-/// store count too. A caller that has seen the parent's shortened range therefore always learns of
-/// the child.
+/// Returns true if a split has created a child that the TypeScript code has not received yet.
+///
+/// The store shortens the parent's key range just before `start_and_report_children` runs. Children
+/// that are still queued in the store therefore count too, so that a caller who sees the shorter
+/// range always learns of the child.
 pub(super) fn has_unreported_child(core: &Core) -> bool {
     let unreported = core.split_children.unreported.lock();
     !unreported.is_empty() || core.store.has_split_children()
 }
 
-/// Takes the new split children from the store and starts their logs. Call it after each store
-/// write and before advancing the parent's applied index, so that a thread that sees that index
-/// also finds the child.
+/// Takes the new split children from the store, starts their logs and queues them for the
+/// TypeScript code. Call it after each store write and before advancing the parent's applied index,
+/// so that a thread that sees that index also finds the child.
 ///
-/// The child's log base (the position after which its log starts) may become durable later. This is
-/// safe because later WAL writes for the child are ordered after it, and the store keeps a copy of
-/// the base for crash recovery.
+/// It does not wait until the child's log base (the position after which its log starts) is
+/// durable. This is safe because the WAL orders the child's later writes after the base, and the
+/// store keeps a copy of the base for crash recovery.
 pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
     // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
     // store or in this list.
@@ -50,7 +51,8 @@ pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
         let started = start_child_log(core, &child);
         let is_superseded = core.store.applied(child.group).index > child.applied.index;
         match started {
-            // The child has since installed a snapshot or been removed.
+            // The WAL rejects the base as outdated, because the child has since installed a
+            // snapshot or been removed.
             Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
             Err(WalError::Closed) => return Err(EngineError::closed()),
             Err(error) => return Err(start_log_error(&child, &error)),
@@ -60,6 +62,7 @@ pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
         let last_index = log.map_or(0, |log| log.last_index);
         let conf = (child.applied.index, child.conf.clone());
         let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
+        // The state that the split gave the child acts as its initial snapshot.
         core.group(child.group)
             .reset_to_snapshot(&child.applied, conf, last_index);
         unreported.push(child);
@@ -78,7 +81,8 @@ fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
     } = child;
     let base = LogBase::after(applied, (applied.index, conf.clone()));
     submit_log_base(&core.wal, *group, &base)?;
-    // The child's replica may have voted before it had any state. Never overwrite that vote.
+    // A vote request can create the child's replica before the split is applied here, so it may
+    // already have voted. Never overwrite that vote.
     let durable = core.wal.durable_group(*group).unwrap_or_default();
     if durable.hard_state.term < applied.term {
         let state = HardState {

@@ -58,6 +58,7 @@ pub fn recover_data_dir(
         }
         let identity = *core.identity.lock();
         let old_data_dir = core.dir.join(dir_swap::OLD_DATA_DIR);
+        // A node that has never voted and has old data set aside is the result of a recovery.
         if identity.uninitialized && dir_swap::exists(&*core.fs, &old_data_dir)? {
             return Ok(old_data_dir); // an interrupted earlier call already did the work
         }
@@ -70,6 +71,9 @@ pub fn recover_data_dir(
         let options = Options {
             dir: dir_swap::prepare(&*core.fs, &core.dir)?,
             node_id: identity.node_id,
+            // The bootstrap id decides which nodes can form a cluster. The stored one is the
+            // configured hash XOR the random origin id of the last restore or recovery. This call
+            // undoes the XOR.
             bootstrap_id: Some(restored_bootstrap_id(
                 identity.bootstrap_id,
                 identity.origin_id,
@@ -77,9 +81,9 @@ pub fn recover_data_dir(
             ..options
         };
         let mut origin_id: [u8; 16] = options.random_id();
-        // The new bootstrap id is the configured one XOR the origin id. These zeros preserve its
-        // first half, which says whether the cluster is a key-value store or runs a custom state
-        // machine.
+        // `create_cluster_dir` XORs this new origin id into the bootstrap id. The first 8 bytes of
+        // the bootstrap id must not change, because they say whether the cluster is a key-value
+        // store or runs a custom state machine.
         origin_id[..8].fill(0);
         create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
@@ -105,8 +109,9 @@ struct SurvivingShard {
     received_snapshot: Option<Reader>,
 }
 
-/// Lists the shards in key order. Of two shards with the same start key, the older one comes first,
-/// so that the newer one, which took over the keys, overwrites it.
+/// Lists the shards in key order. Of two shards with the same start key, the older one (the lower
+/// group id) comes first. The newer one has taken over the keys, and so overwrites the older one's
+/// data.
 fn surviving_shards(
     core: &Core,
     snapshots: &[SnapshotId],
@@ -138,14 +143,16 @@ fn surviving_shards(
     Ok(shards)
 }
 
-/// Copies the shard into `store` under the same group id, with its keys in `merged`, and replays
-/// the rest of its log. Splits in that log may create further groups in `store`.
+/// Copies the shard into `store` under the same group id, and replays the rest of its log. Its keys
+/// go into `merged`, which collects the keys of all shards. Splits in the log may create further
+/// groups in `store`.
 fn recover_shard(
     core: &Core,
     store: &Store,
     merged: &StagedState,
     shard: &mut SurvivingShard,
 ) -> Result<(), EngineError> {
+    // The last argument: only the meta group's client sessions and users are kept.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
     let staged = staged.map_err(|e| store_error(&e))?;
     if let Some(reader) = &mut shard.received_snapshot {
@@ -172,6 +179,7 @@ fn copy_applied_state(
     let mut is_done = false;
     while !is_done {
         let (mut rows, mut bytes) = (Vec::new(), 0);
+        // The visit pauses when the closure returns true, and the next call resumes it.
         let exported = export.visit_rows(&mut |key, value| {
             bytes += key.len() + value.len();
             rows.push((key.to_vec(), value.to_vec()));
@@ -187,6 +195,7 @@ fn copy_applied_state(
     activate_state(store, group, staged, key_range, applied)
 }
 
+/// Makes the `staged` rows the state of `group`.
 fn activate_state(
     store: &Store,
     group: u32,
@@ -195,6 +204,12 @@ fn activate_state(
     applied: AppliedPosition,
 ) -> Result<(), EngineError> {
     store
-        .install_state(group, staged, key_range, applied, &[])
+        .install_state(
+            group,
+            staged,
+            key_range,
+            applied,
+            /* log_base: none */ &[],
+        )
         .map_err(|e| store_error(&e))
 }

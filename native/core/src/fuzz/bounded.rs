@@ -1,5 +1,6 @@
-//! Runs the fuzz targets in `cargo test`, without libFuzzer. The inputs are the corpus, every
-//! prefix of each corpus input, and seeded random mutations.
+//! Runs the fuzz targets in `cargo test`, without libFuzzer. A *target* is a list of `Decoder`s,
+//! each of which fuzzes one input format. The inputs are the decoder's corpus (valid samples and
+//! past failures), every prefix of each corpus input, and seeded random mutations.
 
 use super::*;
 use crate::engine::Hex;
@@ -41,8 +42,8 @@ fn detects_a_decoder_that_allocates_an_unchecked_length() {
     };
     fuzz(
         &Decoder::new("unchecked-length", || vec![vec![0; 8]], unchecked_decoder),
-        1,
-        10,
+        /* seed */ 1,
+        /* sequences */ 10,
     );
 }
 

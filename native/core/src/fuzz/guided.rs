@@ -1,5 +1,6 @@
-//! Runs a fuzz target under libFuzzer. The first byte of each input selects the decoder.
-//! test/fuzz/libfuzzer.ts parses the output that this file prints.
+//! Runs a fuzz target under libFuzzer. A *target* is a list of `Decoder`s, each of which fuzzes one
+//! input format. The first byte of each input selects the decoder. test/fuzz/libfuzzer.ts parses
+//! the output that this file prints.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -36,7 +37,7 @@ pub fn init(target: Target) {
     unsafe { libc::atexit(report) };
 }
 
-/// Runs one input. Returns true if the decoder accepts it.
+/// Runs one input. Returns true if the decoder accepts it as valid.
 pub fn run(target: Target, input: &[u8]) -> bool {
     let (&decoder_index, input) = input.split_first().unwrap_or((&0, &[]));
     EXECUTIONS.fetch_add(1, Relaxed);
@@ -51,6 +52,7 @@ pub fn mutate_in_place(input: &mut [u8], seed: u32) {
         return;
     };
     let (mut prng, mut mutated) = (Prng::new(seed.into()), input.to_vec());
+    // The second argument supplies the bytes that a mutation may splice in.
     mutate(&mut mutated, input, &mut |bound| {
         prng.below(bound as u64) as usize
     });
@@ -72,6 +74,7 @@ fn watch_for_hangs() {
     }
 }
 
+/// Prints the number of accepted inputs and the CPU time when the process exits.
 extern "C" fn report() {
     eprintln!(
         "accepted: {}\nseconds: {}",

@@ -16,12 +16,15 @@ use crate::{command, engine, redis, snapshot, store, wal};
 pub type Target = &'static [Decoder];
 
 pub const REQUESTS: Target = command::fuzz::REQUESTS;
+/// The encoded form of Raft log entries.
 pub const RECORDS: Target = command::fuzz::RECORDS;
+/// The write-ahead log's files.
 pub const LOG: Target = &[
     wal::fuzz::SEGMENT,
     wal::fuzz::ITEMS,
     wal::fuzz::REPAIR_STATE,
 ];
+/// The small metadata files of a data directory, and ids in text form.
 pub const FILES: Target = engine::fuzz::FILES;
 pub const SNAPSHOT: Target = &[snapshot::fuzz::PARTS];
 /// The key-value store's RocksDB keys and values.
@@ -116,8 +119,9 @@ pub(crate) fn length_at(bytes: &[u8], offset: usize) -> Option<usize> {
     Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize)
 }
 
-/// Stores the correct checksum, so that a mutated input passes verification. A checksum whose first
-/// byte is 0xff is left unchanged, so that corruption is tested too.
+/// Stores `checksum` at `offset`, so that a mutated input passes verification, and returns it. If
+/// the input has the byte 0xff at `offset`, nothing is stored, so that wrong checksums are tested
+/// too.
 pub(crate) fn fix_checksum(bytes: &mut [u8], offset: usize, checksum: u32) -> u32 {
     if bytes[offset] != 0xff {
         bytes[offset..offset + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -154,6 +158,7 @@ fn mutate(input: &mut Vec<u8>, other: &[u8], random_below: &mut impl FnMut(usize
     };
     match random_below(6) {
         0 => put(offset, &[random_below(256) as u8]),
+        // Small values are likely to be valid tags and lengths.
         1 => put(offset, &[random_below(16) as u8]),
         2 | 3 => {
             // A field of 2, 4 or 8 bytes is set to a power of two, or to one less.

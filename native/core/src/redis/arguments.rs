@@ -5,7 +5,8 @@ use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::command::parse_number;
 
 pub(super) const SYNTAX_ERROR: &str = "syntax error";
-/// Exceeds the length of every command name and option name.
+/// Exceeds the length of every command name and option name, so a truncated argument never equals a
+/// valid name.
 const NAME_BYTES_MAX: usize = 32;
 
 /// Converts a command or option name to lower case, truncated to `NAME_BYTES_MAX`.

@@ -1,12 +1,16 @@
 //! Dispatches Redis commands by name, and implements the generic key commands such as DEL, RENAME
 //! and SCAN.
+//!
+//! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
+//! `Event`, which selects the keyspace notification that subscribers receive.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry, validate_size};
 use super::expiry::TimeUnit;
 use super::{Event, RedisError, RedisResult, Reply, Request, command_error, glob};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The fixed cost of a command. Costs limit the work of one request; see `KeyAccess::charge`.
+/// The amount that every command charges to the request's cost budget, a deterministic limit on its
+/// work. One unit corresponds to copying one byte.
 const COMMAND_COST: usize = 256;
 const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
 const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
@@ -23,13 +27,18 @@ impl Request<'_> {
     /// and holds the error message.
     pub(crate) fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
         let result = match (lowercase_name(name).as_str(), args) {
-            // The last argument of `eval` makes the script read-only.
             ("eval", [source, key_count, script_args @ ..]) => {
-                self.eval(source, key_count, script_args, false)
+                self.eval(
+                    source,
+                    key_count,
+                    script_args,
+                    /* is_read_only */ false,
+                )
             }
             ("eval_ro", [source, key_count, script_args @ ..]) => {
-                self.eval(source, key_count, script_args, true)
+                self.eval(source, key_count, script_args, /* is_read_only */ true)
             }
+            // LOAD is the only subcommand of SCRIPT that reaches the state machine.
             ("script", [_load, source]) => self.script_load(source),
             ("watch", [key]) => self.watch_token(key).map(Reply::Bulk),
             (name, _) => self.dispatch(name, args),
@@ -45,6 +54,8 @@ impl Request<'_> {
     /// time changes.
     pub(crate) fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
         let entry = self.keys.get(key)?;
+        // Each shard has its own clock. Use that of the key's shard, so that the token is the same
+        // whichever shard executes the request.
         let shard_time = |expires| self.keys.to_shard_time(key, expires);
         let revision_and_expiry = entry.map_or([0; 2], |entry| {
             [entry.revision, entry.expires.map_or(0, shard_time)]
@@ -72,10 +83,12 @@ impl Request<'_> {
             ("getset", [key, value]) => self.set(name, key, value, &[b"get"]),
             ("getdel", [key]) => self.get_del(key),
             ("getex", [key, options @ ..]) => self.get_ex(key, options),
-            // The last argument of `set_many` writes the keys only if none of them exists.
-            ("mset", [_, _, ..]) => self.set_many(name, args, false).map(|_| Reply::ok()),
+            ("mset", [_, _, ..]) => self
+                .set_many(name, args, /* only_if_none_exist */ false)
+                .map(|_| Reply::ok()),
             ("setnx", [_, _]) | ("msetnx", [_, _, ..]) => {
-                self.set_many(name, args, true).map(Reply::count)
+                self.set_many(name, args, /* only_if_none_exist */ true)
+                    .map(Reply::count)
             }
             ("append", [key, suffix]) => self.append(key, suffix),
             ("setrange", [key, offset, patch]) => self.set_range(key, integer(offset)?, patch),
@@ -84,15 +97,23 @@ impl Request<'_> {
             ("incrby", [key, delta]) => self.incr_by(key, integer(delta)?),
             ("decrby", [key, delta]) => self.decr_by(key, integer(delta)?),
             ("incrbyfloat", [key, delta]) => self.incr_by_float(key, delta),
-            ("del" | "unlink", [_, ..]) | ("delex", [_]) => self.count_existing(args, true),
+            ("del" | "unlink", [_, ..]) | ("delex", [_]) => {
+                self.count_existing(args, /* should_delete */ true)
+            }
             ("delex", [key, condition, value]) => self.delete_if(key, condition, value),
             ("delex", _) => command_error("wrong number of arguments for 'delex' command"),
-            ("exists" | "touch", [_, ..]) => self.count_existing(args, false),
+            ("exists" | "touch", [_, ..]) => {
+                self.count_existing(args, /* should_delete */ false)
+            }
             ("type", [key]) => Ok(Reply::status(
                 self.keys.get(key)?.map_or("none", |_| "string"),
             )),
-            ("rename", [from, to]) => self.rename(from, to, true).map(|_| Reply::ok()),
-            ("renamenx", [from, to]) => self.rename(from, to, false).map(Reply::count),
+            ("rename", [from, to]) => self
+                .rename(from, to, /* overwrite */ true)
+                .map(|_| Reply::ok()),
+            ("renamenx", [from, to]) => self
+                .rename(from, to, /* overwrite */ false)
+                .map(Reply::count),
             ("copy", [from, to, options @ ..]) => self.copy(from, to, options).map(Reply::count),
             ("expire", [key, time, conditions @ ..]) => {
                 self.expire(name, key, TimeUnit::EX, time, conditions)
@@ -115,6 +136,7 @@ impl Request<'_> {
         }
     }
 
+    /// Executes the commands that name no key, and rejects any call that `dispatch` did not match.
     fn dispatch_keyless(&mut self, name: &str, args: &[&[u8]]) -> RedisResult {
         match (name, args) {
             ("keys", [pattern]) => self.matching_keys(pattern).map(Reply::Array),
@@ -141,6 +163,7 @@ impl Request<'_> {
             ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
             ("select", [index]) => validate_db_index(index).map(|()| Reply::ok()),
             ("time", []) => {
+                // Seconds and microseconds.
                 let time_fields = [
                     self.received_at_ms / 1000,
                     self.received_at_ms % 1000 * 1000,
@@ -164,6 +187,7 @@ impl Request<'_> {
         }
     }
 
+    /// Validates the key and the value's size, and then writes them.
     pub(super) fn put(
         &mut self,
         key: &[u8],
@@ -197,7 +221,7 @@ impl Request<'_> {
         if from == to || (!overwrite && self.keys.get(to)?.is_some()) {
             return Ok(false);
         }
-        validate_entry(to, 0)?;
+        validate_entry(to, /* value_bytes */ 0)?;
         self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
         Ok(true)
@@ -257,6 +281,7 @@ impl Request<'_> {
             Vec::new()
         };
         Ok(Reply::Array(vec![
+            // Cursor 0 tells the client that the scan is complete.
             Reply::Bulk("0".into()),
             Reply::Array(keys),
         ]))

@@ -1,8 +1,11 @@
 //! Redis commands that read or set a key's TTL.
 //!
 //! Expiry times are stored in *log time*, a clock that the leader advances through the Raft log, so
-//! all replicas agree on it. An absolute Unix time is first converted to a duration, using the
-//! clock of the node that received the request, and then to log time.
+//! all replicas agree on it. `self.keys.now()` is the current log time. An absolute Unix time is
+//! first converted to a duration, using the clock of the node that received the request
+//! (`received_at_ms`), and then to log time.
+//!
+//! The `Event` that is passed with a write selects its keyspace notification.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use super::{Event, RedisResult, Reply, Request, command_error};
@@ -118,6 +121,8 @@ impl Request<'_> {
             return command_error("GT and LT options at the same time are not compatible");
         }
         let expires_at = self.expiry_time(command_name, unit, integer(time)?)?;
+        // NX requires that the key has no TTL, and XX that it has one. GT and LT compare the new
+        // expiry time with the old one, and treat a missing TTL as infinite.
         let conditions_hold = self
             .keys
             .get(key)?
@@ -139,6 +144,7 @@ impl Request<'_> {
         Ok(Reply::count(has_ttl))
     }
 
+    /// Implements GETEX: returns the value, and optionally sets or clears its TTL.
     pub(super) fn get_ex(&mut self, key: &[u8], options: &[&[u8]]) -> RedisResult {
         let old = self.keys.get(key)?;
         let option = lowercase_name(options.first().copied().unwrap_or_default());

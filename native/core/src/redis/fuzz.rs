@@ -1,5 +1,7 @@
 //! Fuzzers for Redis commands, glob and Lua patterns, JSON and scripts. See `crate::fuzz` for how
-//! they are run. Each fuzzer returns true if its input was accepted.
+//! they are run. Each fuzzer returns true if its input was accepted. A `Decoder` bundles a fuzzer
+//! with its name, its sample inputs and a *base allowance*: the memory that it may allocate
+//! regardless of the input's size.
 //!
 //! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
 //! indirectly: json::decode
@@ -18,9 +20,9 @@ pub(crate) const REDIS: Target = &[
         "glob",
         || text_samples(&["user:*:[a-c]? user:12:bx", "\\*[^x\\]]* *ab"]),
         |bytes| {
-            let (fuzz_lua_pattern, text) = split_at_space(bytes);
-            glob::matches(fuzz_lua_pattern, text)
-                .then(|| assert!(text.starts_with(glob::literal_prefix(fuzz_lua_pattern))))
+            let (pattern, text) = split_at_space(bytes);
+            glob::matches(pattern, text)
+                .then(|| assert!(text.starts_with(glob::literal_prefix(pattern))))
                 .is_some()
         },
     ),
@@ -80,7 +82,9 @@ const SCRIPTS: &[&str] = &[
     "return {bit.tohex(bit.ror(5, 1)), tonumber('z', 36), select(-1, pcall(error, {}))}",
 ];
 
-/// Runs a space-separated command, and checks that a failed command writes nothing.
+/// Runs a space-separated command, and checks that a failed command writes nothing. EVAL is exempt,
+/// because a script keeps the writes that it made before an error. An encoded reply that starts
+/// with `-` is an error.
 fn fuzz_command(bytes: &mut [u8]) -> bool {
     let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
     let mut keys = MockKeys::new(4 * 1024);
@@ -94,12 +98,15 @@ fn fuzz_command(bytes: &mut [u8]) -> bool {
     false
 }
 
-/// Runs a script twice and checks that the results are identical. The second run uses the compile
-/// cache, as another replica might.
+/// Runs a script twice and checks that the results are identical. The second run finds the script
+/// in the cache of compiled scripts, which must make no difference, because caches differ between
+/// replicas.
 fn fuzz_script(source: &mut [u8]) -> bool {
     let run = || {
         let mut keys = MockKeys::new(64 * 1024);
-        let reply = keys.request().run(b"eval", &[source, b"1", b"n", b"word"]);
+        let reply = keys
+            .request()
+            .run(b"eval", &[source, /* key count */ b"1", b"n", b"word"]);
         reply.map(|reply| (encode_resp3(&reply), keys.written, keys.budget))
     };
     let result = run();
@@ -109,6 +116,7 @@ fn fuzz_script(source: &mut [u8]) -> bool {
 
 fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
     let (pattern, text) = split_at_space(bytes);
+    // The text, the pattern, the start offset, and whether the pattern is a literal string.
     let args = [
         Value::text(text),
         Value::text(pattern),
@@ -117,6 +125,7 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
     ];
     let result = call_library(&mut MockKeys::new(2 * 1024).request(), b"search", &args);
     if let Ok([Value::Number(from), Value::Number(to), ..]) = result.as_deref() {
+        // Lua's positions are 1-based and inclusive, so an empty match has `to == from - 1`.
         assert!(*from - 1.0 <= *to && *to <= text.len() as f64);
     }
     result.is_ok()
@@ -130,6 +139,7 @@ fn fuzz_json(text: &mut [u8]) -> bool {
         return false;
     };
     let round_trip = call(b"encode", &value).and_then(|text| call(b"decode", &text));
+    // The round trip may exceed the budget, but must not fail in any other way.
     assert!(!matches!(round_trip, Err(super::RedisError::Error(_))));
     true
 }
@@ -144,17 +154,18 @@ fn split_at_space(bytes: &[u8]) -> (&[u8], &[u8]) {
 
 fn encode_resp3(reply: &Reply) -> Vec<u8> {
     let mut out = Vec::new();
-    reply.encode(true, &mut out);
+    reply.encode(/* resp3 */ true, &mut out);
     out
 }
 
 /// A value and its expiry time.
 type MockEntry = (Vec<u8>, Option<u64>);
 
-/// A mock store with a small cost budget. Initially, key `a` holds a string and key `n` holds a
-/// number with a TTL.
+/// A mock store. Initially, key `a` holds a string and key `n` holds a number with a TTL.
 struct MockKeys {
+    /// The keys that were changed. `None` marks a deletion.
     written: BTreeMap<Vec<u8>, Option<MockEntry>>,
+    /// The remaining amount of work that the request may do, in bytes copied.
     budget: usize,
 }
 

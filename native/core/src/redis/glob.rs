@@ -10,6 +10,7 @@ pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
 /// Returns true if `text` matches. Backtracks only to the last `*`, so it takes O(pattern length ×
 /// text length) steps.
 pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    // The pattern after the last `*`, and the text against which that pattern was last tried.
     let mut last_star = None;
     while let [byte, text_rest @ ..] = text {
         if let [b'*', rest @ ..] = pattern {

@@ -25,9 +25,10 @@ mod strings;
 
 pub(crate) use reply::Reply;
 
-/// A key's value and metadata.
+/// A key's value and metadata (not a Raft log entry).
 pub(crate) struct Entry {
     pub value: Vec<u8>,
+    /// The number of the command that last wrote the value, like etcd's `mod_revision`.
     pub revision: u64,
     /// The expiry time in log time, a clock that the leader advances through the Raft log. `None`
     /// if the key has no TTL.
@@ -39,8 +40,10 @@ pub(crate) struct Entry {
 /// the key expired, which no command causes.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {
-    /// A plain set, del or expire.
+    /// A write that needs no special name: its notification is `set`, `del` or `expire`, depending
+    /// on what changed.
     Plain = 0,
+    /// A SET that also gives the key a TTL.
     SetExpiring = 2,
     IncrBy,
     IncrByFloat,
@@ -74,9 +77,9 @@ fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
 pub(crate) trait KeyAccess {
     /// Returns the current log time.
     fn now(&self) -> u64;
-    /// Converts a log time to the log time of the shard that owns `key`. The two differ in a
-    /// cross-shard transaction, because each shard has its own clock. The result does not depend on
-    /// which shard executes the request.
+    /// Converts `time` from the log time of the executing shard to that of the shard that owns
+    /// `key`. The two shards differ only in a cross-shard transaction; each shard has its own
+    /// clock.
     fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
         time
     }
@@ -102,6 +105,7 @@ pub(crate) trait KeyAccess {
 
 /// The context in which one client request executes.
 pub(crate) struct Request<'k> {
+    /// The stored data and the request's cost budget.
     pub keys: &'k mut dyn KeyAccess,
     /// The Unix time at which a node received the request, by that node's clock.
     pub received_at_ms: i64,

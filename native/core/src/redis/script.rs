@@ -1,5 +1,9 @@
 //! EVAL: passes arguments to a Lua script, executes the commands that it calls, and converts its
-//! result to a reply. All work is *charged* to the request's cost budget; see `KeyAccess::charge`.
+//! result to a reply.
+//!
+//! All work is *charged* to the request's cost budget, a deterministic limit on how much it may do.
+//! `Request::keys` holds that budget and gives access to the stored data; it is unrelated to the
+//! script's KEYS.
 
 use super::arguments::{integer, lowercase_name, validate_size};
 use super::commands::is_write;
@@ -81,7 +85,8 @@ impl Request<'_> {
     }
 }
 
-/// A host that provides only the library functions, which do not access keys.
+/// Lets Lua call the helpers that do not access keys: `cjson`, `bit`, `math`, pattern matching and
+/// SHA-1 (`lua/library.rs`).
 impl ScriptHost for Request<'_> {
     fn charge(&mut self, cost: usize) -> RedisResult<()> {
         self.keys.charge(cost)
@@ -92,8 +97,9 @@ impl ScriptHost for Request<'_> {
     }
 }
 
-/// One execution of a script. `lua/prelude.lua` calls it by name: `input` fetches KEYS and ARGV,
-/// `command` runs a Redis command, and `return` or `fail` delivers the result.
+/// One execution of a script. The Lua side (`lua/prelude.lua`) passes the name of an operation to
+/// `call`: `input` fetches KEYS and ARGV, `command` runs a Redis command, and `return` or `fail`
+/// delivers the result.
 struct Script<'s, 'k> {
     request: &'s mut Request<'k>,
     source: &'s [u8],

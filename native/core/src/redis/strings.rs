@@ -1,4 +1,7 @@
 //! Redis commands on strings and counters.
+//!
+//! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
+//! `Event`, which selects the keyspace notification that subscribers receive.
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry};
 use super::expiry::TimeUnit;
@@ -76,6 +79,7 @@ impl Request<'_> {
         let expires_at = TimeUnit::from_option(&ttl_option)
             .map(|unit| self.positive_expiry_time(command_name, unit, time))
             .transpose()?;
+        // `positive_expiry_time` turns any time in the past into the current time.
         let (is_expired, keeps_ttl) =
             (expires_at == Some(self.keys.now()), ttl_option == "keepttl");
         // An unconditional SET does not need the old value.
@@ -167,6 +171,7 @@ impl Request<'_> {
     pub(super) fn get_range(&mut self, key: &[u8], from: i64, to: i64) -> RedisResult {
         let (value, _) = self.value_or_empty(key)?;
         let resolve_offset = |offset: i64| if offset < 0 { (value.len() as i64 + offset).max(0) } else { offset } as usize;
+        // Two negative offsets may both be clamped to 0, which would hide that the range is empty.
         let is_reversed = from < 0 && from > to;
         let range = value.get(resolve_offset(from)..value.len().min(resolve_offset(to) + 1));
         Ok(Reply::Bulk(

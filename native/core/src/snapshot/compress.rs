@@ -6,7 +6,8 @@ use std::ffi::c_int;
 
 use super::format::{COMPRESSION_LZ4, COMPRESSION_NONE};
 
-/// LZ4's maximum expansion ratio on decompression.
+/// Decompressed data is at most this many times larger than its LZ4 input. A larger claimed length
+/// is rejected before memory is allocated for it.
 const LZ4_GROWTH_MAX: usize = 255;
 
 /// Appends `raw` to `out`, compressed if that makes it smaller. Returns the compression type used.
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
 
     fn round_trip(raw: &[u8]) -> (u32, usize) {
-        let mut stored = b"before".to_vec();
+        let mut stored = b"before".to_vec(); // 6 bytes that `compress` must append to
         let compression = compress(raw, &mut stored);
         let mut decompressed = b"something else".to_vec();
         assert!(decompress(
@@ -152,7 +153,7 @@ mod tests {
             "the expected length is too large"
         );
         assert!(
-            !decompress(2, &stored, raw.len(), &mut out),
+            !decompress(/* compression */ 2, &stored, raw.len(), &mut out),
             "unknown compression type"
         );
         for at in 0..stored.len() {

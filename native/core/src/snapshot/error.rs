@@ -18,7 +18,8 @@ pub enum SnapshotError {
         found: u32,
         supported: u32,
     },
-    /// The request is invalid, or does not match what the sender said that it would send.
+    /// The caller's input is invalid: for example a part of a snapshot that does not exist, or
+    /// received data that differs from the sender's earlier description of the snapshot.
     #[error("{reason}")]
     Rejected { reason: String },
     #[error("no disk space left for the snapshot {}", file.display())]
@@ -32,6 +33,8 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
+    /// Returns a `map_err` function for the I/O error of `action` on `file`. Every kind of resource
+    /// exhaustion (disk space, quota, file descriptors, memory) becomes `DiskFull`.
     pub(super) fn io<'a>(
         action: &'static str,
         file: &'a Path,

@@ -13,13 +13,14 @@
 
 use super::header::{HEADER_BYTES_MAX, header_length};
 
-/// A chunk ends once it has this many uncompressed bytes. It is small because a chunk is processed
-/// without pausing: 1 MiB chunks occupied a CPU for up to 10 ms.
+/// A chunk ends once it has this many uncompressed bytes. It is small because the snapshot thread
+/// yields the CPU only between chunks: a 1 MiB chunk took up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
-/// The largest uncompressed chunk that this version writes. It has space for a row with a key and a
-/// value of maximum size.
+/// The largest uncompressed chunk that this version writes: a chunk just below the target size,
+/// plus a row (a key and its value) of maximum size.
 pub const CHUNK_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The largest chunk size that is accepted from a header. It bounds a reader's allocations.
+/// The snapshot header declares the file's largest chunk size. This is the highest value that a
+/// reader accepts there, which bounds its allocations.
 pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
 /// The largest *part* that is accepted. A part is the unit of transfer: the snapshot header, one
 /// chunk, or the trailer.
@@ -35,7 +36,8 @@ const _: () =
     assert!(CHUNK_TARGET_BYTES <= CHUNK_BYTES_MAX && CHUNK_BYTES_MAX <= CHUNK_BYTES_READ_MAX);
 const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32::MAX as usize);
 
-/// A decoding error: the offset within the part, and a description.
+/// A decoding error: the byte offset of the bad field within the part (see the layout at the top of
+/// this file), and a description.
 pub(super) type FormatError = (usize, &'static str);
 
 /// The header of a chunk. `raw_length` is the uncompressed size of its rows, and `stored_length`
@@ -73,7 +75,7 @@ impl ChunkHeader {
             self.rows,
             self.raw_length,
             self.stored_length,
-            0,
+            0, // the `zero` field
         ];
         for (position, number) in numbers.into_iter().enumerate() {
             put_u32(part, 4 + position * 4, number);
@@ -174,9 +176,10 @@ impl Trailer {
     }
 }
 
-/// Returns the length of the part that starts with `prefix`, or `None` if no part starts there. The
-/// length is at most `PART_BYTES_MAX`; checksums are not verified. `prefix` must have at least
-/// `HEADER_BYTES_MIN` bytes, or all remaining bytes of the file.
+/// Returns the length of the part that starts with `prefix`, or `None` if no part starts there.
+/// `is_first` says that the part is the snapshot header. The length is at most `PART_BYTES_MAX`;
+/// checksums are not verified. `prefix` must have at least `HEADER_BYTES_MIN` bytes, or all
+/// remaining bytes of the file.
 pub(super) fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
     if is_first {
         return header_length(prefix).ok();

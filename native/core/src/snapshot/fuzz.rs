@@ -1,8 +1,6 @@
 //! Fuzzers for snapshots, both as parts (header, chunks and trailer) from a peer and as a backup
-//! file. Each returns true if its input was accepted.
-//!
-//! Reaches: format.rs Header::decode ChunkHeader::decode Trailer::decode decode_verified
-//! parse_snapshot_name
+//! file. Each returns true if its input was accepted. They exercise the decoders in `header.rs` and
+//! `format.rs`.
 
 use std::path::Path;
 
@@ -16,11 +14,16 @@ pub(crate) const PARTS: Decoder = Decoder::new("snapshot-parts", samples, |bytes
     fix_checksums(bytes);
     is_complete_snapshot(bytes)
 });
+/// The allowance is the memory, in bytes, that the fuzzer may allocate regardless of the input's
+/// size.
 pub(crate) const FILE: Decoder =
     Decoder::new("snapshot-file", samples, fuzz_file).with_base_allowance(1 << 20);
 
+/// Verifies `bytes` one part at a time, accepting any row. Also checks that a rejected part leaves
+/// the verifier's offset unchanged, and that the header encodes to the bytes that it was decoded
+/// from.
 fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
-    let mut verifier = Verifier::new(Path::new(""), 0);
+    let mut verifier = Verifier::new(Path::new(""), /* offset */ 0);
     while !bytes.is_empty() {
         let length = part_bytes(bytes, verifier.header().is_none()).unwrap_or(usize::MAX);
         let (part, remaining) = bytes.split_at(length.min(bytes.len()));
@@ -30,7 +33,8 @@ fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
             return false;
         }
         if let (0, Some(header)) = (offset, verifier.header()) {
-            let compared = 20..part.len() - 8; // skips the chunk size limit and the checksum
+            // Compare from the group id, which follows the chunk size limit, up to the checksum.
+            let compared = 20..part.len() - 8;
             assert_eq!(header.encode()[compared.clone()], part[compared]);
         }
         bytes = remaining;
@@ -47,6 +51,7 @@ fn fuzz_file(bytes: &mut [u8]) -> bool {
     let read = Reader::open_all(&fs, path)
         .and_then(|mut readers| readers[0].verify_all(&mut |_| true).map(|()| readers.len()));
     assert!(read.as_ref().err().is_none_or(is_format_error));
+    // `read` is the number of snapshots in the file.
     assert_eq!(read == Ok(1), is_complete_snapshot(bytes));
     read.is_ok()
 }
@@ -59,16 +64,18 @@ fn is_format_error(error: &SnapshotError) -> bool {
 }
 
 /// Recomputes all checksums, so that mutated input reaches the decoders. Stops at the first
-/// malformed part.
+/// malformed part. The result is an `Option` only so that `?` can stop early.
 fn fix_checksums(mut bytes: &mut [u8]) -> Option<u32> {
-    let length = part_bytes(bytes, true)?;
+    let length = part_bytes(bytes, /* is_first */ true)?;
+    // The header ends with its checksum and four zero bytes.
     let mut checksum = fix_trailing_checksum(&mut bytes.split_off_mut(..length)?[..length - 4])?;
     let mut combined = 0;
     loop {
         combined = crc32c::crc32c_append(combined, &checksum.to_le_bytes());
-        let length = part_bytes(bytes, false)?;
+        let length = part_bytes(bytes, /* is_first */ false)?;
         let part = bytes.split_off_mut(..length)?;
         if is_trailer(part) {
+            // The trailer ends with the combined checksum of all parts, and then its own checksum.
             fix_checksum(part, length - 8, combined);
             return fix_trailing_checksum(part);
         }

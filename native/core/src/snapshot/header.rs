@@ -20,6 +20,7 @@ pub use crate::record::CONF_BYTES_MAX;
 
 pub const VERSION: u32 = 4;
 
+/// The size of the fields before `conf`.
 pub(super) const HEADER_FIXED_BYTES: usize = 128;
 /// The checksum and four zero bytes that end the header.
 const HEADER_SUFFIX_BYTES: usize = 8;
@@ -44,14 +45,15 @@ pub struct Header {
     /// The index of the last entry included.
     pub index: u64,
     pub term: u64,
-    /// The replicated clock (log time) at that entry, in milliseconds.
+    /// The log time at that entry, in milliseconds. Log time is a clock that the leader stores in
+    /// each entry.
     pub time: u64,
-    /// The last revision assigned up to that entry.
+    /// The last revision (a per-group command counter, as in etcd) assigned up to that entry.
     pub revision: u64,
     /// The lowest revision that the next entry may use.
     pub next_revision: u64,
-    /// The index of `conf`, the group's configuration at the snapshot. `conf` is empty if none was
-    /// saved.
+    /// The log index of `conf`, the group's encoded Raft configuration at the snapshot. `conf` is
+    /// empty if none was saved.
     pub conf_index: u64,
     pub conf: Vec<u8>,
     /// The key range `start..end`. An empty bound is unbounded.
@@ -113,6 +115,7 @@ impl Header {
     /// Decodes and verifies a whole header. Also returns the maximum uncompressed chunk size and
     /// the header's checksum.
     pub(super) fn decode(bytes: &[u8], file: &Path) -> Result<(Header, usize, u32), SnapshotError> {
+        // `offset` is the position of the bad field in the layout above, or 0 for the whole header.
         let damaged = |(offset, reason): FormatError| SnapshotError::Damaged {
             file: file.to_path_buf(),
             offset: offset as u64,
@@ -146,6 +149,7 @@ impl Header {
         let [Some(conf), Some(start), Some(end_key)] = fields.each_mut().map(Option::take) else {
             return Err(damaged((0, "the header is malformed")));
         };
+        // The padding and the four bytes after the checksum must be zero.
         let zeros = [remaining, &bytes[end + 4..]];
         if remaining.len() >= 8
             || chunk_bytes_max > CHUNK_BYTES_READ_MAX
@@ -192,7 +196,8 @@ impl Header {
 const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 /// Returns the length of the header that starts with `bytes`, which must have at least
-/// `HEADER_BYTES_MIN` bytes. Checks the length's range, but not the checksum.
+/// `HEADER_BYTES_MIN` bytes. Checks the length's range, but not the checksum. An error is a byte
+/// offset and a description.
 pub(super) fn header_length(bytes: &[u8]) -> Result<usize, FormatError> {
     if bytes.len() < HEADER_BYTES_MIN {
         return Err((bytes.len(), "the header is truncated"));

@@ -17,10 +17,12 @@ pub struct Reader {
     file: Arc<dyn File>,
     path: PathBuf,
     header: Header,
+    /// The maximum uncompressed chunk size that the header declares.
     raw_bytes_max: usize,
     summary: Summary,
     /// The offset of each part, followed by the end offset of the last one.
     offsets: Vec<u64>,
+    /// The state of `verify_next`, which has verified the first `verified_parts` parts.
     verifier: Verifier,
     verified_parts: usize,
     part_buffer: Vec<u8>,
@@ -33,7 +35,7 @@ impl Reader {
     /// Errors: `Damaged`, `Version`, `Io`.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
         let (file, length) = open(fs, path)?;
-        let reader = Reader::open_at(&file, path, 0, length)?;
+        let reader = Reader::open_at(&file, path, /* from */ 0, length)?;
         if reader.end() < length {
             return Err(SnapshotError::Damaged {
                 file: path.to_path_buf(),
@@ -49,13 +51,14 @@ impl Reader {
     /// Errors: the same as `open`.
     pub fn open_all(fs: &dyn FileSystem, path: &Path) -> Result<Vec<Reader>, SnapshotError> {
         let (file, length) = open(fs, path)?;
-        let mut readers = vec![Reader::open_at(&file, path, 0, length)?];
+        let mut readers = vec![Reader::open_at(&file, path, /* from */ 0, length)?];
         while let Some(from) = readers.last().map(Reader::end).filter(|end| *end < length) {
             readers.push(Reader::open_at(&file, path, from, length)?);
         }
         Ok(readers)
     }
 
+    /// Opens the snapshot that starts at the file offset `from`.
     fn open_at(
         file: &Arc<dyn File>,
         path: &Path,
@@ -74,7 +77,8 @@ impl Reader {
         let mut end = from + header.bytes() as u64;
         let summary = loop {
             offsets.push(end);
-            // Chunks are numbered from 0, and `offsets` starts with the header's offset.
+            // The next chunk's number is the count of chunks so far: `offsets` has one element for
+            // each, plus the header's offset and `end`.
             match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
                 ScannedPart::Chunk(bytes) => end += bytes,
                 ScannedPart::Trailer(trailer) => break trailer,
@@ -140,6 +144,7 @@ impl Reader {
                     let decoded = Header::decode(part, &self.path).map(drop);
                     return decoded.map_err(|error| error.offset_by(self.offsets[0]));
                 }
+                // `offsets` has one element more than there are parts.
                 last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
                 _ => ChunkHeader::decode_verified(part, self.raw_bytes_max).map(drop),
             };
@@ -212,6 +217,7 @@ impl Reader {
     /// have no rows.
     pub fn rows(&self) -> Rows<'_> {
         match self.verified_parts {
+            // Nothing has been read, or only the header.
             0 | 1 => Rows::of(&[]),
             _ if self.verifier.is_complete() => Rows::of(&[]),
             _ => self.verifier.rows(),
@@ -269,7 +275,9 @@ impl PartScanner<'_> {
         Ok(header)
     }
 
-    /// Identifies the part at `offset`. If it is a chunk, it must have the number `sequence`.
+    /// Identifies the part at `offset`. `sequence` is the number of chunks before it, which must
+    /// equal a chunk's own number or the trailer's chunk count. `raw_bytes_max` limits a chunk's
+    /// uncompressed size.
     fn part_at(
         &self,
         offset: u64,
@@ -283,7 +291,7 @@ impl PartScanner<'_> {
             let trailer = Trailer::decode(&prefix).map_err(damaged)?;
             if trailer.chunks != sequence {
                 return Err(damaged((
-                    8,
+                    /* field offset */ 8,
                     "the trailer's chunk count does not match the file",
                 )));
             }
@@ -292,7 +300,10 @@ impl PartScanner<'_> {
         let chunk = ChunkHeader::decode(&prefix, raw_bytes_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
-            return Err(damaged((4, "a chunk is out of sequence")));
+            return Err(damaged((
+                /* field offset */ 4,
+                "a chunk is out of sequence",
+            )));
         }
         if offset + bytes > self.file_length {
             return Err(damaged((CHUNK_HEADER_BYTES, "a chunk is truncated")));

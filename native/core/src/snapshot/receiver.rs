@@ -12,7 +12,7 @@ use super::verify::Verifier;
 use super::writer::{append, remove_if_exists, sync_and_rename};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
-/// Maximum unsynced bytes. See `SYNC_BYTES` in `writer.rs`.
+/// Maximum unsynced bytes. One large sync at the end would delay WAL syncs on the same device.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The sender's description of the snapshot that it is about to send.
@@ -42,7 +42,8 @@ pub struct Receiver {
 
 impl Receiver {
     /// Opens or creates `partial_path`, keeping any parts of the announced snapshot that it already
-    /// holds. The complete file is renamed to `path`. The directory must exist.
+    /// holds. The complete file is renamed to `path`. The directory must exist. A row for which
+    /// `is_valid_row` returns false counts as corruption.
     ///
     /// Errors: `Rejected` for an invalid announcement, `DiskFull`, `Io`.
     pub fn begin(
@@ -52,6 +53,7 @@ impl Receiver {
         announcement: Announcement,
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<Receiver, SnapshotError> {
+        // Every snapshot has at least a header and a trailer.
         if announcement.part_count < 2
             || announcement.bytes > u64::from(announcement.part_count) * PART_BYTES_MAX as u64
         {
@@ -89,7 +91,7 @@ impl Receiver {
             path: path.to_path_buf(),
             synced_bytes: 0,
             next_part: 0,
-            verifier: Verifier::new(partial_path, 0),
+            verifier: Verifier::new(partial_path, /* offset */ 0),
             done: false,
         }
     }
@@ -189,10 +191,12 @@ impl Receiver {
     /// Claim:   `next_part` never passes a part that the file lacks, and the next sync persists all
     ///          accepted parts.
     /// Why:     no progress is remembered across a restart. Every part is read back and verified
-    ///          like a new one, so a torn or lost part fails its checksum and is requested again. A
-    ///          valid part may exist only in the page cache, where the kernel marks it clean after
-    ///          a failed sync, so it is written again unchanged.
-    /// Assumes: `Verifier`; rewriting a sector with identical bytes cannot tear it.
+    ///          like a new one, so a torn or lost part fails its checksum and is requested again.
+    ///          After a failed sync the kernel marks the pages clean, so a part may read back
+    ///          correctly and yet never reach the disk. Each accepted part is therefore written
+    ///          again.
+    /// Assumes: `Verifier` detects damaged parts; rewriting a sector with identical bytes cannot
+    ///          tear it.
     /// Tested:  tests/snapshot/receive.rs, with a power loss or a failed sync at every operation.
     fn resume(
         &mut self,
@@ -202,8 +206,8 @@ impl Receiver {
             .file
             .len()
             .map_err(SnapshotError::io("stat", &self.partial_path))?;
-        // The file length may not be on disk either. Change it and change it back, so that the next
-        // sync persists it.
+        // After a failed sync, the file's length may also exist only in memory. Change it and
+        // change it back, so that the next sync persists it.
         for bytes in [length + 1, length] {
             self.set_len(bytes)?;
         }

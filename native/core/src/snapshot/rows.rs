@@ -1,7 +1,8 @@
-//! The row encoding within a chunk: a sequence of `| key length u32 | value length u32 | key |
-//! value |`, in ascending key order.
+//! The row encoding within one chunk of a snapshot: a sequence of `| key length u32 | value length
+//! u32 | key | value |`, in ascending key order.
 //!
-//! Keys are the store's keys without the group's prefix. Values are stored unchanged.
+//! A row is one RocksDB key with its value. The key is stored without the prefix that RocksDB keys
+//! have for their Raft group. The value is stored unchanged.
 
 use super::format::get_u32;
 

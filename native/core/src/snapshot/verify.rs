@@ -6,7 +6,7 @@
 //! Why:     every byte of a part is covered by its checksum or must be zero. Chunks are numbered
 //!          from 0. The trailer holds the chunk and row counts, and a checksum over the checksums
 //!          of the header and all chunks, in order. A missing, duplicated or foreign chunk changes
-//!          it.
+//!          that checksum.
 //! Assumes: corruption is accidental. CRC32C does not prevent forgery; peers are authenticated by
 //!          their certificates.
 //! Tested:  tests/snapshot/format.rs, which flips every byte, truncates at every length, and swaps
@@ -25,6 +25,7 @@ use super::rows::{Row, Rows};
 pub struct Summary {
     pub chunks: u32,
     pub rows: u64,
+    /// The size of all rows before compression.
     pub raw_bytes: u64,
 }
 
@@ -35,6 +36,7 @@ pub(super) struct Verifier {
     offset: u64,
     /// The verified header, and the maximum uncompressed chunk size that it declares.
     header: Option<(Header, usize)>,
+    /// The running checksum over the checksums of all parts so far.
     combined_checksum: u32,
     summary: Summary,
     last_key: Vec<u8>,
@@ -72,8 +74,8 @@ impl Verifier {
         self.offset
     }
 
-    /// Verifies the next part. On an error the state is unchanged, so the correct part can still
-    /// follow.
+    /// Verifies the next part. A row for which `is_valid_row` returns false counts as corruption.
+    /// After an error the verifier still expects the same part, so a correct copy can follow.
     pub fn verify_part(
         &mut self,
         part: &[u8],
@@ -89,7 +91,7 @@ impl Verifier {
         };
         let raw_bytes_max = *raw_bytes_max;
         let result = if self.complete {
-            Err((0, "extra data after the trailer"))
+            Err((/* offset */ 0, "extra data after the trailer"))
         } else if is_trailer(part) {
             self.verify_trailer(part)
         } else {
@@ -108,14 +110,20 @@ impl Verifier {
     ) -> Result<(), FormatError> {
         let (chunk_header, checksum) = ChunkHeader::decode_verified(part, raw_bytes_max)?;
         if chunk_header.sequence != self.summary.chunks {
-            return Err((4, "a chunk is out of sequence"));
+            return Err((
+                /* offset of `sequence` */ 4,
+                "a chunk is out of sequence",
+            ));
         }
         let stored = &part[CHUNK_HEADER_BYTES..][..chunk_header.stored_length as usize];
         let raw_length = chunk_header.raw_length as usize;
         if chunk_header.rows == 0
             || !decompress(chunk_header.compression, stored, raw_length, &mut self.raw)
         {
-            return Err((8, "a chunk cannot be decompressed"));
+            return Err((
+                /* offset of `compression` */ 8,
+                "a chunk cannot be decompressed",
+            ));
         }
         let last_key = check_rows(&self.raw, chunk_header.rows, &self.last_key, is_valid_row)?;
         self.last_key.clear();
@@ -137,17 +145,22 @@ impl Verifier {
             combined_checksum: self.combined_checksum,
         };
         if trailer != expected {
-            return Err((8, "the trailer does not match the chunks"));
+            return Err((
+                /* offset of the totals */ 8,
+                "the trailer does not match the chunks",
+            ));
         }
         self.complete = true;
         Ok(())
     }
 
-    /// Returns the rows of the last verified chunk.
+    /// Returns the rows of the chunk that `verify_part` has just accepted. The result is
+    /// meaningless after a rejected part.
     pub fn rows(&self) -> Rows<'_> {
         Rows::of(&self.raw)
     }
 
+    /// Converts a `FormatError`, which is a byte offset within the current part and a description.
     pub fn damaged(&self, (offset, reason): FormatError) -> SnapshotError {
         SnapshotError::Damaged {
             file: self.file.clone(),

@@ -1,4 +1,5 @@
-//! Writes a snapshot file row by row.
+//! Writes a snapshot file row by row. A row is a key with its value. Rows are grouped into
+//! compressed, checksummed *chunks*.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,12 @@
 //! Hand-written FlatBuffers encoders for the responses of `proto/command.fbs`. Each message has a
 //! fixed part, a vector of headers and a vector of bytes, written front to back.
-//! `FlatBufferBuilder` is not used because it would copy everything twice.
+//! `FlatBufferBuilder` is not used because it would copy everything twice. An *entry* is the result
+//! for one key, not a log entry.
 //!
 //! Messages are appended to `out`. The diagram above each encoder explains its numeric offsets,
 //! which are relative to the start of the message. In the diagrams, an arrow marks a field that
-//! points elsewhere, and `n` is the length of a vector.
+//! points elsewhere, `zero` is padding, and `n` is the length of a vector. A pointer holds the
+//! target's offset minus its own offset.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 
@@ -20,8 +22,8 @@ const VALUE_OMITTED: u32 = 1 << 30;
 const TABLE_OFFSET: usize = 20;
 
 /// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
-/// vtable. `vtable` holds the offset of each field within the table. Returns the message's offset
-/// in `out`.
+/// vtable. `vtable` holds the offset of each field from `TABLE_OFFSET`, in the schema's field
+/// order. Returns the message's offset in `out`.
 fn begin_message(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
     let start = out.len();
     out.extend_from_slice(&(TABLE_OFFSET as u32).to_le_bytes());
@@ -43,7 +45,7 @@ fn put_u64(out: &mut [u8], offset: usize, value: u64) {
     out[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
 }
 
-/// The scalar fields of a `ResultBatch`.
+/// The scalar fields of a `ResultBatch`, the response to one client's batch of commands.
 #[derive(Clone, Copy)]
 pub(super) struct ResultBatchHeader {
     pub(super) status: u8,
@@ -128,8 +130,9 @@ impl<'o> ReadResultWriter<'o> {
         }
     }
 
-    /// Adds an entry for a key that does not exist. `absence_token` takes the place of its revision
-    /// (see `RowCache::absence_token`), and is zero if there is none.
+    /// Adds an entry for a key that does not exist. Its revision field holds `absence_token`, a
+    /// number that changes if the key is written (see `RowCache::absence_token`), or zero if there
+    /// is no token.
     pub(super) fn push_absent(&mut self, absence_token: u64) {
         put_u64(self.out, self.next_entry_offset + 8, absence_token);
         self.next_entry_offset += ENTRY_BYTES;
@@ -163,7 +166,8 @@ impl<'o> ReadResultWriter<'o> {
         });
     }
 
-    /// Adds a placeholder for a key that was not read. The client must request it again.
+    /// Adds a placeholder for a key that was not read. It is flagged as present with its value
+    /// omitted, so the client requests it again.
     pub(super) fn push_unread(&mut self) {
         self.write_entry_header(&WrittenEntry {
             revision: 0,

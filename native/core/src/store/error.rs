@@ -1,13 +1,16 @@
-//! Errors of the store. None of them is ever the result of a command, because a local failure must
-//! not make replicas diverge (safety rule 6 in docs/design-safety.md).
+//! Errors of the store, the key-value state machine on RocksDB. None of them is ever recorded as
+//! the result of a replicated command, because a local failure must not make replicas diverge
+//! (safety rule 6 in docs/design-safety.md).
 
 use crate::command::BatchError;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// The operation would have to wait until earlier executed entries are written to RocksDB or,
-    /// with `ApplyMode::no_slowdown`, for the disk. Nothing has changed. Call `Store::write` first,
-    /// or retry on a thread that may block.
+    /// The operation would have to wait, and has changed nothing. There are two causes:
+    /// - Log entries that were executed in memory must first be written to RocksDB. Call
+    ///   `Store::write`.
+    /// - `ApplyMode::no_slowdown` is set and the operation needs the disk. Retry on a thread that
+    ///   may block.
     #[error("apply would block on disk I/O")]
     Busy,
     #[error("the store belongs to another cluster or node")]
@@ -27,8 +30,8 @@ pub enum StoreError {
     InvalidEntry { index: u64, reason: String },
     #[error("{0}")]
     InvalidRequest(#[from] BatchError),
-    /// Another Raft group serves the keys, the request asks for system keys from a group with
-    /// client keys or vice versa, or the group has no state on this node.
+    /// The request went to the wrong Raft group, or the group has no state on this node. A group
+    /// holds either a range of client keys, or the system keys (cluster metadata).
     #[error("the keys belong to another shard")]
     WrongShard,
     /// Some of the keys are locked by a cross-shard transaction.
@@ -36,14 +39,15 @@ pub enum StoreError {
         "some of the keys are locked by a cross-shard transaction; if this persists, run `eraft status` to see which shard it is waiting for"
     )]
     KeyLocked,
-    /// The pinned read snapshot was released, or never existed.
+    /// The RocksDB snapshot that a scan or cross-shard read refers to was released, or never
+    /// existed.
     #[error("the read snapshot has expired or was closed")]
     SnapshotLost,
     #[error(
         "the changes since this cursor are no longer retained; start a new watch with `initial`"
     )]
     HistoryLost,
-    /// The limit on pinned read snapshots is reached.
+    /// Scans already hold the maximum number of RocksDB snapshots.
     #[error("too many read snapshots are open; retry when other scans have finished")]
     TooManySnapshots,
 }

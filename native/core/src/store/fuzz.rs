@@ -1,10 +1,12 @@
-//! Fuzz targets for the store's row decoders, and for a small store that receives arbitrary
-//! batches, reads and snapshot rows. Each target returns true if it accepted its input.
+//! Fuzz targets for the decoders of the store's rows (RocksDB keys and values), and for a small
+//! store that receives arbitrary command batches, reads and snapshot rows. Each target returns true
+//! if it accepted its input.
 //!
-//! They cover the parsers in these files: staged_sessions.rs, change_log.rs, keys.rs, log_base.rs,
-//! redis.rs, sessions.rs, group_state.rs and payload.rs. These include StoredValue::decode,
-//! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
-//! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
+//! test/fuzz/complete.test.ts checks that every parser is named in a fuzz file, so the following
+//! lists name those that the targets reach. Files: staged_sessions.rs, change_log.rs, keys.rs,
+//! log_base.rs, redis.rs, sessions.rs, group_state.rs and payload.rs. Functions:
+//! StoredValue::decode, parse_if_live, decode_session, decode_applied_batch, decode_applied,
+//! decode_row, decode_items, decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 
 use std::cell::Cell;
 use std::mem::ManuallyDrop;
@@ -86,11 +88,13 @@ pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, 
 .with_base_allowance(STORE_BYTES);
 
 const GROUP: u32 = 1;
+/// The memory that a target with a store may allocate, regardless of the input's size.
 const STORE_BYTES: usize = 16 << 20;
 /// The store is recreated after this many inputs, because overwritten rows accumulate in it.
 const USES_MAX: usize = 2_000;
 
-/// Splits `| key length u8 | key, including its keyspace id | value |`.
+/// Splits a fuzz input of the form `| key length u8 | key | value |`. A key has at least the length
+/// of its keyspace id, the numeric prefix of all RocksDB keys.
 fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first()?;
     rest.split_at_checked(usize::from(length).max(KEYSPACE_ID_BYTES))
@@ -121,13 +125,15 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
     if let Ok((results, data)) = decode_stored_results(value) {
         assert_eq!(4 + results.len() + data.len(), value.len());
     }
+    // Parse it as page 0 of a change log that ends with this page, whose header has two bytes.
     if let Ok((_, page)) = parse_page(0, Some(value), value.len().saturating_sub(2) as u64) {
         assert!(value.ends_with(page));
     }
     Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
 }
 
-/// Executes `batches`, followed by a record of an unknown kind, whose error reverts the whole call.
+/// Executes `batches` as the log entry (record) at index 2. A record of an unknown kind follows at
+/// index 3. Its error reverts the whole call, which leaves the store unchanged for the next input.
 fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
     let records = [
         sample_record(KIND_COMMANDS, 2, &build_payload(batches)),
@@ -144,7 +150,8 @@ fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), S
         mode,
         &mut Vec::new(),
     ) {
-        Ok(_) => store.write(GROUP, false).map(drop), // a full apply batch ended the call early
+        // execution hit its memory limit before index 3
+        Ok(_) => store.write(GROUP, /* no_slowdown */ false).map(drop),
         Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),
     }
@@ -161,7 +168,7 @@ fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
             .read(&snapshot, request, ReadTier::All, &mut read)
             .map(|_| flatbuffers::root::<fbs::ReadResult>(&read).is_ok()),
         store
-            .scan(GROUP, request, 0, &mut page)
+            .scan(GROUP, request, /* now_ms */ 0, &mut page)
             .map(|_| flatbuffers::root::<fbs::ScanPage>(&page).is_ok()),
         store
             .changes(GROUP, request, &mut changes)
@@ -207,6 +214,7 @@ fn with_store<R>(action: impl FnOnce(&Store) -> R) -> R {
         .map(|(store, uses)| (ManuallyDrop::into_inner(store), uses));
     let (store, uses) = cached.unwrap_or_else(|| (sample_store(), 0));
     let result = action(&store);
+    // Reuse the store only if `action` has applied nothing beyond the initial entry.
     if uses < USES_MAX && store.applied(GROUP).index == 1 {
         CACHED_STORE.set(Some((ManuallyDrop::new(store), uses + 1)));
     }

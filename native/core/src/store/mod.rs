@@ -15,15 +15,16 @@
 //! - `db`: RocksDB's configuration, the layout of its keys, flushes and compactions.
 //!
 //! Input: log records, and encoded `ReadBatch` and `ScanRequest` messages.
-//! Output: encoded `ResultBatch`, `ReadResult` and `ScanPage` messages; the applied and flushed
-//! indexes.
+//! Output: encoded `ResultBatch`, `ReadResult` and `ScanPage` messages; the applied index, and the
+//! flushed index (the applied index that would survive a crash).
 //! Out of scope: the log, threads, Raft and clocks. Callers pass in the time; only compaction
 //! throttling reads a clock.
 //! May import: `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!
-//! All effects of a record, including sessions and the applied index, go into one `WriteBatch`.
-//! RocksDB's own WAL is disabled: after a crash, the lost memtable contents are applied again from
-//! the Raft log. Closing the store is treated like a crash.
+//! All effects of a record, including client sessions and the applied index, go into one
+//! `WriteBatch`. RocksDB's own WAL is disabled: after a crash, the lost memtable contents are
+//! applied again from the Raft log. Closing the store does not flush, so reopening it recovers in
+//! the same way.
 
 mod apply;
 mod db;

@@ -1,21 +1,22 @@
 //! The `Store` type: the key-value state machine of all Raft groups on a node. It applies *records*
-//! (committed log entries) in two steps, of which this file has the first.
+//! (committed log entries) in two steps, *execute* and *write*.
 //!
-//! *Execute* computes the results of records, and collects their effects in memory, in the group's
-//! *open apply batch*. *Write* (`Store::write_all`) closes that apply batch and writes it to
-//! RocksDB. During the write, execution continues into the next apply batch.
+//! Execute (this file) computes the results of records, and collects their effects in memory, in
+//! the group's *open apply batch*. Write (`Store::write_all`) *closes* that apply batch and writes
+//! it to RocksDB. During the write, execution continues into a new open apply batch.
 //!
 //! SAFETY: results are returned before anything is written.
 //! Claim:   a returned result is the one that every replica computes for the record, including this
 //!          replica after a crash.
 //! Why:     the state consists of three layers: RocksDB, the closed apply batch and the open one. A
-//!          lookup checks the open apply batch, then RocksDB, and fails with `Busy` if a closed
-//!          apply batch lies between them. A record therefore sees exactly the records before it,
-//!          regardless of apply batch boundaries. An apply batch is written atomically with the
-//!          applied index, so a crash loses all of it, and replaying the log produces the same
-//!          results.
+//!          lookup checks the open apply batch and then RocksDB. It cannot search the closed apply
+//!          batch, so while one exists, it fails with `Busy` instead of reading RocksDB. A record
+//!          therefore sees exactly the records before it, regardless of apply batch boundaries. An
+//!          apply batch is written atomically with the applied index, so a crash loses all or none
+//!          of it, and replaying the log produces the same results.
 //! Assumes: the caller (`crate::engine`) passes in only records that are committed and locally
-//!          durable (safety rule 4). Results depend only on the log and the state.
+//!          durable (safety rule 4 in docs/design-safety.md). Results depend only on the log and
+//!          the state.
 //! Tested:  `tests/store/model.rs`, with random apply batch boundaries, writes and crashes;
 //!          `tests/store/execute.rs`.
 //!
@@ -69,8 +70,7 @@ pub struct ApplyMode {
     /// that client sessions store for retries are encoded.
     pub wants_results: bool,
     /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
-    /// read. This is for *inline* execution, on a latency-sensitive thread instead of the apply
-    /// thread.
+    /// read. Set it on a latency-sensitive thread, such as the JavaScript thread.
     pub no_slowdown: bool,
 }
 
@@ -83,15 +83,17 @@ pub struct Store {
     scan_snapshots: Mutex<ScanSnapshots>,
     pub(super) cross_shard_snapshots: Mutex<CrossShardSnapshots>,
     pub(super) writer: Mutex<Writer>,
+    /// Each group's execution state, including its open apply batch.
     pub(super) apply_states: ApplyStates,
+    /// Each group's key range and applied position as readers see them, updated after each write.
     pub(super) published: Mutex<PublishedState>,
     pub(super) database: Arc<Database>,
     pub(super) row_cache: RowCache,
     pub(super) cached_digest: Mutex<Option<CachedDigest>>,
     pub(super) deletions_since_flush: AtomicU32,
     pub(super) bytes_since_flush: AtomicU64,
-    /// RocksDB's super version number, which changes with each flush, when the flushed indexes were
-    /// last refreshed.
+    /// RocksDB's super version number as of the last `refresh_flushed`. The number changes with
+    /// each flush.
     pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
@@ -114,6 +116,7 @@ impl Store {
             tombstones: read_tombstones(&database.db)?.into_iter().collect(),
             ..PublishedState::default()
         };
+        // Queue the rows that no group owns for deletion. A keyspace is a numeric key prefix.
         for (keyspace_id, rows) in find_orphans(&database.db, &groups)? {
             let keyspace = published.keyspaces.register_existing(keyspace_id);
             published.keyspaces.add_garbage(Garbage {
@@ -200,12 +203,12 @@ impl Store {
     ///
     /// The call stops early, at a record boundary, when the open apply batch is full. Check the
     /// returned index, write the apply batch, and call again with the remaining records. If
-    /// `mode.wants_results` is set, one block per record is appended to `results` (see
+    /// `mode.wants_results` is set, each record's encoded results are appended to `results` (see
     /// `Executor::execute_record`). These results are final, even if the later write fails.
     ///
     /// On an error, nothing has changed, including `results`:
-    /// - `Busy`: a closed apply batch or a pending split must be written first, or `no_slowdown` is
-    ///   set and the work would block.
+    /// - `Busy`: a closed apply batch or a pending shard split must be written first, or
+    ///   `no_slowdown` is set and the work would block.
     /// - `InvalidEntry`: a record can never be applied. A panic during execution is reported this
     ///   way too.
     pub fn execute<'r>(
@@ -259,6 +262,7 @@ impl Store {
         }
         self.apply_states
             .set_open_bytes(&slot, state.open_batch.memory_bytes());
+        // Account for the key expiry timers that this call has set.
         slot.expiry_index
             .lock()
             .on_executed(&state.open_batch.timers.writes()[first_timer..]);

@@ -8,8 +8,8 @@ use std::io;
 /// machine, which tend to compact their logs at the same time.
 pub(crate) const IO_CHUNK_BYTES: u64 = 1 << 20;
 
-/// A queue of open, unlinked files with their remaining sizes, oldest first. Dropping a file frees
-/// all its space at once.
+/// A queue of open, unlinked files with their remaining sizes, oldest first. A file must stay open
+/// until it is empty, because closing it frees all its remaining space at once.
 pub(crate) struct FileShrinker<F> {
     files: VecDeque<(F, u64)>,
     set_len: fn(&F, u64) -> io::Result<()>,

@@ -13,8 +13,8 @@
 //! Durable data changes only if a test calls `flip_bits`. That is corruption, which eraft must
 //! detect.
 //!
-//! New directories are durable immediately. Losing one would lose all data, which no node can
-//! survive.
+//! New directories are durable immediately. A real disk could lose one in a crash, but that is not
+//! simulated: it amounts to losing all data, which a node cannot survive on its own.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -109,6 +109,9 @@ impl MemoryFileSystem {
     }
 }
 
+// `begin_op` counts an operation and returns its injected fault, if any. So does
+// `begin_mutating_op`, except that it defers the error of a power loss: the change is still made
+// and may survive the crash, but the call fails.
 impl FileSystem for MemoryFileSystem {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
@@ -181,7 +184,8 @@ impl FileSystem for MemoryFileSystem {
         result
     }
 
-    /// Does not count as an operation, because it does not access the device.
+    /// Returns a made-up (device, inode) pair. Does not count as an operation, because it does not
+    /// access the device.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         let disk = self.disk.lock();
         match disk.names.get(path) {

@@ -74,7 +74,8 @@ impl Disk {
         }
     }
 
-    /// Counts an operation and returns the fault to inject into it, if any.
+    /// Counts an operation and returns the fault to inject into it, if any. Fails if power was lost
+    /// earlier.
     pub(super) fn next_fault(&mut self) -> io::Result<Option<Fault>> {
         if self.power_lost {
             return Err(Self::device_error());
@@ -93,8 +94,9 @@ impl Disk {
         }
     }
 
-    /// Starts an operation that may take effect despite a power loss. On `Ok`, the caller performs
-    /// the operation and then returns the inner result.
+    /// Starts an operation that may take effect despite a power loss. An outer `Err` means that the
+    /// operation fails without effect. Otherwise the caller performs the operation and then returns
+    /// the inner result, which is an error if power was lost.
     pub(super) fn begin_mutating_op(&mut self) -> io::Result<io::Result<()>> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(Ok(())),
@@ -177,6 +179,7 @@ impl Disk {
         self.pending_names.push(change);
     }
 
+    /// Makes the pending changes of directory `dir` durable.
     pub(super) fn sync_names(&mut self, dir: &Path) {
         for change in std::mem::take(&mut self.pending_names) {
             if change.dir() == Some(dir) {
@@ -190,7 +193,8 @@ impl Disk {
     /// See `MemoryFileSystem::crash`.
     pub(super) fn after_crash(&self, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
-        // Choose the surviving directory changes with the same modes as `Inode::surviving_content`.
+        // Choose the surviving directory changes: all (mode 0), none (1), a prefix (2), or each one
+        // with probability 1/2 (3).
         let mut names = self.durable_names.clone();
         let crash_mode = prng.below(4);
         let prefix_len = prng.below(self.pending_names.len() as u64 + 1) as usize;

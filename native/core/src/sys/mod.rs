@@ -67,8 +67,8 @@ pub trait File: Send + Sync {
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
     /// Makes all previous writes durable (`fdatasync`). After an error, any write since the last
-    /// successful sync may be lost. A later successful sync does not save it, because the kernel
-    /// has marked the pages clean.
+    /// successful sync may be lost. Syncing again does not make those writes durable, because the
+    /// kernel has marked their pages clean.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -90,8 +90,8 @@ pub trait FileSystem: Send + Sync {
     /// Unlinks a file. Open handles remain usable.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Returns the device and inode number, which reveal whether a path has been replaced. Fails
-    /// with `NotFound` if the path does not exist.
+    /// Returns the device and inode number. Comparing them with an earlier result reveals whether
+    /// the file at `path` has been replaced. Fails with `NotFound` if the path does not exist.
     fn id(&self, path: &Path) -> io::Result<(u64, u64)>;
 
     /// Makes the entries of a directory durable.

@@ -15,8 +15,8 @@ use super::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
 /// connections also use descriptors, so the shortage is often brief.
 const OPEN_ATTEMPTS_MAX: u32 = 100;
 const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The limit for opening a directory in order to sync it. It is higher because a rename cannot be
-/// undone, so a failure here is fatal for the node.
+/// The number of attempts to open a directory in order to sync it. It is higher because the sync
+/// follows a rename that cannot be undone, so giving up would stop the node.
 const DIR_SYNC_OPEN_ATTEMPTS_MAX: u32 = 3_000;
 
 fn open_with_retry<T>(attempts: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
@@ -197,7 +197,7 @@ fn allocate(file: &fs::File, bytes: u64) -> io::Result<()> {
     }
     let error = io::Error::last_os_error();
     match error.raw_os_error() {
-        // The caller fills the file with zeros anyway.
+        // Preallocation is optional, because the caller (the WAL) fills the file with zeros anyway.
         Some(libc::EOPNOTSUPP | libc::ENOSYS) => Ok(()),
         _ => Err(error),
     }

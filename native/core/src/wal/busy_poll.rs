@@ -4,9 +4,9 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The score estimates whether polling pays off. A wait shorter than `max_duration` adds one, and a
-/// longer one subtracts `MISS_PENALTY`. The thread polls while the score is above half of
-/// `SCORE_MAX`, which holds if at least four in five waits are short.
+/// The upper bound of `BusyPoller::score`, which estimates whether polling pays off. A wait shorter
+/// than `max_duration` adds one, and a longer one subtracts `MISS_PENALTY`. The thread polls while
+/// the score is above half of `SCORE_MAX`, which holds if at least four in five waits are short.
 const SCORE_MAX: u8 = 16;
 const MISS_PENALTY: u8 = 4;
 /// A yield that takes this long means that another thread ran. After `PREEMPTIONS_MAX` such yields,
@@ -16,8 +16,8 @@ const PREEMPTIONS_MAX: u8 = 3;
 /// A yield that takes this long means that a CPU-bound thread used a whole time slice. Sleeping
 /// then has lower latency, because the scheduler favors a thread that wakes up.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// After a lost time slice, polling is skipped for a number of waits. That number doubles with each
-/// lost slice, and decays with each poll.
+/// Polling is skipped for a number of waits after a yield that took longer than `TIME_SLICE`. That
+/// number doubles with each such yield, and decays with each poll.
 const BACKOFF_MIN: f32 = 8.0;
 const BACKOFF_MAX: f32 = 4_096.0;
 const BACKOFF_DECAY: f32 = 0.98;
@@ -46,7 +46,7 @@ impl BusyPoller {
     }
 
     /// Called when the thread is idle. Spins until `has_work` returns true or the thread should
-    /// sleep. Returns immediately if recent waits were mostly long.
+    /// sleep. Spins at most once per wait, and not at all if recent waits were mostly long.
     pub fn poll(&mut self, has_work: impl Fn() -> bool) {
         if self.max_duration.is_zero() || self.idle_since.is_some() {
             return;

@@ -27,7 +27,7 @@ pub enum WalError {
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
     UnsupportedFormat { file: PathBuf, found: u32 },
     /// A system call failed. While the WAL is open, a failed write is fatal unless
-    /// `resource_exhausted` is set.
+    /// `resource_exhausted` is set, which marks an error that may pass, such as a full disk.
     #[error("cannot {operation} {}: {message}", .file.display())]
     Io {
         operation: &'static str,
@@ -41,7 +41,7 @@ pub enum WalError {
     /// A WAL thread panicked. This error is fatal.
     #[error("a WAL thread panicked: {message}")]
     Panicked { message: String },
-    /// The caller violated the contract of `submit`. Nothing was queued.
+    /// The caller violated the contract of `Wal::submit`. Nothing was queued.
     #[error("invalid WAL batch: {reason} (group {group}, index {index})")]
     InvalidBatch {
         group: u32,

@@ -1,12 +1,13 @@
 //! Builds the next frame from queued submissions, and updates the in-memory state once the frame is
 //! durable.
 //!
-//! A frame is the unit that the WAL writes and syncs. It holds *records* (encoded log entries) and
-//! *items* (metadata): hard states, configurations, group removals, and *bases*, which make a
-//! group's log start after a snapshot's last entry.
+//! A frame is the unit that the WAL writes and syncs to a *segment* file. It holds *records*
+//! (encoded log entries) and *items* (metadata): hard states, configurations, group removals, and
+//! *bases*, which make a group's log start after a snapshot's last entry. To *publish* a frame is
+//! to record in `State` that it is durable.
 //!
 //! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
-//! Claim:   the recovered state never promises more than the submitter intended at some point.
+//! Claim:   after a crash, the commit index covers only entries that the caller had committed.
 //! Why:     writing a later term or vote early only makes this replica reject more requests. A
 //!          commit index written early could cover an old entry that a queued record is about to
 //!          replace, and recovery would treat the old entry as committed. So an early hard state
@@ -30,6 +31,7 @@ use crate::record;
 pub struct Frame {
     /// The encoded items.
     pub items: Vec<u8>,
+    /// (buffer, byte range) of the records from each submission.
     pub record_slices: Vec<(Arc<Vec<u8>>, Range<usize>)>,
     /// Total size of the items and records.
     pub body_bytes: usize,
@@ -45,7 +47,8 @@ pub struct Frame {
     complete_submissions: usize,
     /// Number of records included from the submission after the completed ones.
     partial_records: usize,
-    /// Once this frame is durable, so are all terms and votes up to this WAL sequence number.
+    /// Once this frame is durable, so are the terms and votes of all submissions up to this
+    /// sequence number (`Submission::wal_seq`).
     votes_seq: u64,
 }
 
@@ -58,8 +61,8 @@ pub enum NextFrame {
 }
 
 /// Builds the next frame, of at most `available_bytes`, without modifying `state`. The last
-/// `reserved_bytes` of that space may hold items but no records. Only the first record may make the
-/// body exceed `soft_limit_bytes`.
+/// `reserved_bytes` of that space may hold items but no records. Records after the first are added
+/// only while the body stays within `soft_limit_bytes`.
 pub fn build(
     state: &State,
     available_bytes: usize,
@@ -80,6 +83,7 @@ pub fn build(
         votes_seq: state.last_seq,
         ..Frame::default()
     };
+    // New terms and votes overtake the queue, so they carry the old commit index (see SAFETY).
     for &group in &state.pending_votes {
         let commit = state.groups[&group].persisted.hard_state.commit;
         frame.set_hard_state(state, group, commit);
@@ -322,6 +326,7 @@ fn publish_base(
         .groups
         .get_mut(group)
         .expect("the group of a base must exist");
+    // The submitted state has had the base since it was queued; this updates the durable state.
     group_log.publish_base(base, *keeps_entries);
     if !keeps_entries {
         // All earlier entries of the group are obsolete, including those above the base's index.
@@ -351,6 +356,7 @@ fn publish_records(
             .groups
             .get_mut(&record.group)
             .expect("the group of a record must exist");
+        // The serial number tells this record from a later one that overwrote the same index.
         let serial = submission.first_serial + position as u64;
         group.set_location(record.index, serial, segment as u32, *offset);
         *offset += record.length;

@@ -19,8 +19,9 @@ pub struct FrameLocation {
     pub header: FrameHeader,
 }
 
-/// Returns, in order, the valid frames that recovery reads and that a later frame or segment proves
-/// to have been durable. Stops at the first invalid frame.
+/// Returns, in order, the valid frames that recovery reads, except the last one. Each returned
+/// frame is known to have been durable, because a frame is written only after its predecessor was
+/// synced. Stops at the first invalid frame.
 pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocation>, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let mut locations: Vec<FrameLocation> = Vec::new();
@@ -32,7 +33,8 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         let Ok(header) = SegmentHeader::decode(&bytes) else {
             break;
         };
-        // The previous segment may end with frames that this segment supersedes.
+        // Recovery ignores the previous segment's frames from this segment's first sequence number
+        // onward. They are writes that a crash interrupted.
         locations.retain(|location| location.header.sequence < header.first_sequence);
         if next_sequence.is_some_and(|next_sequence| next_sequence < header.first_sequence) {
             break;
@@ -40,9 +42,11 @@ pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocati
         let mut scanner = FrameScanner::new(&bytes, header);
         let mut start = scanner.offset;
         while let Some(frame) = scanner.next_frame() {
+            // A seal frame marks the end of a segment.
             if frame.header.kind == FrameKind::Seal {
                 break;
             }
+            // A checkpoint frame names the oldest segment that recovery still reads.
             if frame.header.kind == FrameKind::Checkpoint {
                 oldest_segment = oldest_segment_in(frame.items).unwrap_or(oldest_segment);
             }

@@ -1,5 +1,9 @@
 //! Fuzzers for the WAL's file formats. See `crate::fuzz` for how they are run.
 //!
+//! A segment is one WAL file. It is a chain of checksummed frames, which hold records (log entries)
+//! and items (metadata); see `layout.rs`. Each fuzz function returns true if its input was
+//! accepted.
+//!
 //! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. These are
 //! covered indirectly: repair_state.rs layout.rs FrameHeader::decode GroupRepairState::decode
 //! Item::decode
@@ -30,6 +34,7 @@ pub(crate) const ITEMS: Decoder = Decoder::new(
             .is_some()
     },
 );
+/// Fuzzes the file `damage`, which records the progress of a repair.
 pub(crate) const REPAIR_STATE: Decoder =
     Decoder::new("damage-note", sample_repair_states, |bytes| {
         fix_leading_checksum(bytes);
@@ -42,22 +47,28 @@ pub(crate) const REPAIR_STATE: Decoder =
             })
             .is_some()
     });
+/// Fuzzes the repair of a corrupted WAL. Each run may allocate an extra 1 MiB, whatever the input
+/// size.
 pub(crate) const REPAIR: Decoder =
     Decoder::new("log-repair", sample_segments, open_and_repair).with_base_allowance(1 << 20);
 
+/// Stands in for the random value that marks a segment's frames.
 const SALT: u64 = 7;
 
-/// Runs recovery and the salvage scan on one segment. Returns true if any group was recovered.
+/// Runs recovery on one segment, and then the salvage scan, which reads the bytes after a
+/// corruption. Returns true if any group was recovered.
 fn fuzz_segment(bytes: &mut [u8]) -> bool {
     fix_segment_checksums(bytes);
     let Ok(header) = SegmentHeader::decode(bytes) else {
         return false;
     };
     let (mut scanner, mut rebuild) = (FrameScanner::new(bytes, header), Replayer::default());
-    rebuild.begin_segment(1, Path::new(""));
+    rebuild.begin_segment(/* segment */ 1, Path::new(""));
     while let Some(frame) = scanner.next_frame() {
         if frame.header.kind == FrameKind::Seal
-            || rebuild.apply_frame(Path::new(""), 0, &frame).is_err()
+            || rebuild
+                .apply_frame(Path::new(""), /* offset */ 0, &frame)
+                .is_err()
         {
             break;
         }
@@ -95,6 +106,7 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
     let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
+    // A corrupted WAL is repaired only if `groups` is not empty. `SALT` serves as the repair id.
     let open = |groups: &[u32]| super::repair::open(&fs, dir, list_segments, (groups, SALT));
     open(&[1])
         .map(|_| drop(open(&[]).unwrap()))
@@ -173,8 +185,8 @@ fn sample_segments() -> Samples {
     use FrameKind::*;
     let items = sample_items();
     let (first, second) = (
-        sample_record(KIND_NOOP, 1, b""),
-        sample_record(KIND_CONF, 2, b"members"),
+        sample_record(KIND_NOOP, /* index */ 1, b""),
+        sample_record(KIND_CONF, /* index */ 2, b"members"),
     );
     let checkpoint = (Checkpoint, &items[..2], &[][..]);
     vec![

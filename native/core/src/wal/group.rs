@@ -27,6 +27,7 @@ pub struct Location {
 /// A record that is cached in memory.
 struct TailEntry {
     bytes: Arc<Vec<u8>>,
+    /// Position of the record in `bytes`.
     offset: u32,
     serial: u64,
 }
@@ -65,8 +66,8 @@ pub type RewrittenEntries = BTreeMap<u64, (u64, Location)>;
 
 #[derive(Default)]
 pub struct GroupLog {
-    /// Index of the last compacted entry in the submitted state. `persisted.compacted` lags behind
-    /// it until a queued base is durable.
+    /// Index of the last compacted entry in the submitted state. While a base is queued but not
+    /// durable, `persisted.compacted` is lower than this index.
     pub compacted_index: u64,
     pub compacted_term: u64,
     /// Locations of the entries, starting at `compacted_index + 1`.
@@ -77,25 +78,26 @@ pub struct GroupLog {
     tail: VecDeque<TailEntry>,
     /// The latest accepted hard state.
     pub submitted_hard_state: HardState,
-    /// The caller no longer needs the entries up to this index, so their segments may be deleted.
+    /// The caller has *released* the entries up to this index: it no longer needs them. They stay
+    /// readable, and count as compacted only once their segment is deleted.
     pub released_index: u64,
     pub persisted: DurableState,
     /// Number of bases that are queued but not yet durable.
     pub pending_bases: u32,
-    /// Index of the last base since the WAL was opened. A lower submitted commit index is raised to
-    /// this value.
+    /// Index of the last base since the WAL was opened. A hard state that is submitted with a lower
+    /// commit index has its commit index raised to this value.
     pub base_index: u64,
     /// True while the group's removal is queued. Submissions for the group are rejected.
     pub is_removing: bool,
-    /// WAL sequence number of the last submission that overwrote entries.
+    /// Sequence number (`Submission::wal_seq`) of the last submission that overwrote entries.
     pub last_overwrite_seq: u64,
-    /// See `GroupState::damage`.
+    /// Set if the group may have lost acknowledged entries to corruption, until it is repaired.
     pub damage: Option<Damage>,
     /// (index, payload) of the configuration entries after `persisted.conf`, as found when the WAL
     /// was opened.
     pub conf_records: Vec<(u64, Vec<u8>)>,
-    /// Size of the group's largest configuration item so far. Used to bound the size of the next
-    /// checkpoint.
+    /// The largest encoded size of any configuration of this group so far. Used to bound the size
+    /// of the next checkpoint.
     pub conf_item_bytes: usize,
 }
 
@@ -213,8 +215,8 @@ impl GroupLog {
         }
     }
 
-    /// Returns true if an overwrite or a base is queued but not durable. Recovery would then still
-    /// need entries that are no longer in `locations`.
+    /// Returns true if an overwrite or a base is queued but not durable. A crash would undo it, so
+    /// recovery would still need the replaced entries, which are no longer in `locations`.
     pub fn has_pending_overwrite(&self, durable_seq: u64) -> bool {
         self.pending_bases > 0 || self.last_overwrite_seq > durable_seq
     }
@@ -316,8 +318,8 @@ impl GroupLog {
         self.released_index = self.released_index.max(base.index);
     }
 
-    /// Returns the (index, term) of the last compacted entry after the entries up to
-    /// `discarded_index`, if any, are discarded.
+    /// Returns the (index, term) that the last compacted entry will have once the entries up to
+    /// `discarded_index` are discarded. Returns `persisted.compacted` if that discards nothing new.
     pub fn compaction_point(&self, discarded_index: Option<u64>) -> (u64, u64) {
         let index =
             discarded_index.filter(|discarded_index| *discarded_index > self.persisted.compacted.0);
@@ -344,14 +346,15 @@ impl GroupLog {
         {
             self.tail.pop_front();
         }
+        // Give back the memory of a burst, but keep enough slots for normal traffic.
         if self.tail.is_empty() && self.tail.capacity() > 1024 {
             self.tail.shrink_to(1024);
         }
     }
 
-    /// Returns records `from..=to` from the tail, and the index of the last one returned. Returns
-    /// at least one record, and further ones up to `bytes_max`. Returns `None` if `from` is not in
-    /// the tail.
+    /// Returns records `from..=to` from the tail, and the index of the last one returned. Records
+    /// that are adjacent in memory share a `Chunk`. Returns at least one record, and further ones
+    /// up to `bytes_max`. Returns `None` if `from` is not in the tail.
     pub fn chunks(&self, from: u64, to: u64, bytes_max: usize) -> Option<(Vec<Chunk>, u64)> {
         if from < self.tail_first_index() || from > self.last_index().min(to) {
             return None;

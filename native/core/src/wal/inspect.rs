@@ -14,6 +14,7 @@ use crate::sys::{File, FileSystem, Lock, OpenMode};
 /// The state that opening the WAL would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogSummary {
+    /// Number of segments, the files of the WAL.
     pub segments: usize,
     /// Total size of the segments.
     pub bytes: u64,
@@ -25,6 +26,7 @@ pub struct LogSummary {
 pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
     let segment_ids = segment_numbers(&names);
+    // Exists only while the repair of an earlier corruption is unfinished.
     let repair_state = RepairState::read(fs, dir)?;
     let recovered = recover(
         &ReadOnlyFileSystem(fs),
@@ -51,8 +53,9 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalErr
     })
 }
 
-/// A wrapper that rejects all modifications. Recovery overwrites the last frame with identical
-/// bytes, so such a write is skipped and reported as successful.
+/// A wrapper that rejects all modifications, with one exception. Recovery writes the WAL's last
+/// frame (its last write) again, unchanged, to force it to disk. A write that changes no byte is
+/// therefore skipped and reported as successful.
 struct ReadOnlyFileSystem<'a>(&'a dyn FileSystem);
 
 struct ReadOnlyFile(Arc<dyn File>);

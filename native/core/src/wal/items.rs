@@ -2,9 +2,10 @@
 //! and checkpointed groups.
 //!
 //! A frame is the unit that the WAL writes and syncs, and a record is an encoded log entry. A
-//! *checkpoint* is a frame with the state of every Raft group. A *base* is a snapshot's last entry.
-//! In the table, the number before each field is its byte offset, and fields are u64 unless stated
-//! otherwise.
+//! *checkpoint* is a frame with the state of every Raft group. A *base* is an installed snapshot's
+//! last entry. It becomes the group's last compacted entry, which later checkpoints store as the
+//! compacted index and term. In the table, the number before each field is its byte offset, and
+//! fields are u64 unless stated otherwise. `CheckpointedGroup` explains "time" and "next revision".
 //!
 //! ```text
 //! every item        0 kind u8 | 1 zero | 4 group u32 | …
@@ -49,7 +50,9 @@ pub struct CheckpointedGroup {
     pub compacted_term: u64,
     pub last_index: u64,
     pub last_term: u64,
+    /// The last entry's log time: the replicated clock that decides key expiry.
     pub last_time: u64,
+    /// The first key-value revision (as in etcd) that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -137,6 +140,7 @@ impl Item<'_> {
 
     /// Decodes the item at the start of `bytes`. Returns the item and its length.
     fn decode(bytes: &[u8]) -> Option<(Item<'_>, usize)> {
+        // The smallest item has 16 bytes.
         let header = bytes.get(..16)?;
         let group = get_u32(header, 4);
         match header[0] {
@@ -173,6 +177,7 @@ impl Item<'_> {
                     last_time: get_u64(bytes, 64),
                     next_revision: get_u64(bytes, 72),
                 };
+                // Larger indexes could overflow when they are incremented.
                 let is_valid = item.compacted_index.max(item.last_index) <= COUNTER_MAX;
                 is_valid.then_some((Item::Group { group, item }, bytes.len()))
             }

@@ -95,18 +95,18 @@ impl SegmentHeader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Hard states, configurations and records.
+    /// Submitted hard states, configurations and records.
     Batch = 1,
-    /// The state of every group, and the oldest segment that is still needed.
+    /// The state of every Raft group, and the oldest segment that is still needed.
     Checkpoint = 2,
     /// An empty frame, written when the WAL is idle. Its presence proves that the previous frame
     /// was durable.
     Mark = 3,
-    /// Ends a segment and proves that the next segment exists. It has the same sequence number as
-    /// that segment's first checkpoint.
+    /// Ends a segment. It is written once the next segment is durable, so that recovery can detect
+    /// the loss of that segment. It has the same sequence number as that segment's first frame.
     Seal = 4,
-    /// Copies of live records from older segments, so that those segments can be deleted. The
-    /// copies do not overwrite any entries.
+    /// Copies of still needed records from older segments, so that those segments can be deleted.
+    /// Unlike a record in a `Batch` frame, a copy does not truncate the log at its index.
     Rewrite = 5,
 }
 

@@ -19,8 +19,8 @@
 //! open ─► recovery ─► scan, rebuild  startup
 //!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
 //! submit, rebase, remove_group ─► queue (state) ─► writer ─► frame_builder ─► output ─► disk
-//!                                                   ├─ rotate ◄─ prealloc   spare segment files
-//!                                                   └─ rewrite              frees old segments
+//!                                                   ├─ rotate ◄─ prealloc   preallocated files
+//!                                                   └─ rewrite              copies old records forward
 //! read ◄─ group                      record locations, and a cache of recent records
 //! ```
 //! `docs/log-format.md` specifies the format, the possible crash states and how recovery handles
@@ -170,9 +170,9 @@ impl Wal {
             .flatten()
     }
 
-    /// Copies records `from..=to` of a group from memory into `out`: at least one, and further ones
-    /// up to `bytes_max`. Returns `Missing` if `from` is not in memory. `tail_chunks` avoids the
-    /// copy.
+    /// Copies records `from..=to` of a group into `out` from the *tail*, the in-memory cache of
+    /// recent records: at least one, and further ones up to `bytes_max`. Returns `Missing` if
+    /// `from` is not in memory. `tail_chunks` avoids the copy.
     pub fn read_tail(
         &self,
         group_id: u32,
@@ -223,12 +223,13 @@ impl Wal {
     }
 
     /// Makes a group's log start after entry (`index`, `term`), the last entry of a snapshot.
-    /// `time` is that entry's log time, and `next_revision` is the first revision after it.
+    /// `time` is that entry's value of the replicated clock that decides key expiry, and
+    /// `next_revision` is the first key-value revision after it.
     ///
     /// If the log contains that entry, the later entries are kept; otherwise all entries are
     /// dropped. The term and vote are unchanged. The commit index is raised to at least `index`,
-    /// also in later submissions. `conf` is the snapshot's configuration with its index, and is
-    /// stored unless the kept entries have a newer one.
+    /// and so is any lower commit index that is submitted later. `conf` is the snapshot's
+    /// configuration with its index, and is stored unless the kept entries have a newer one.
     ///
     /// The change is queued after earlier submissions and is visible to `read` and `submit`
     /// immediately. Wakes the writer and returns a WAL sequence number. Older segments can be
@@ -279,8 +280,9 @@ impl Wal {
         Ok(wal_seq)
     }
 
-    /// Durably clears `GroupState::damage` of a removed group. Blocks. An `Io` error is not fatal
-    /// for the WAL.
+    /// Durably forgets that a removed group lost data to corruption (`GroupState::damage`), so that
+    /// a new group with its id starts undamaged. For a group that still exists, use `set_repaired`.
+    /// Blocks. An `Io` error is not fatal for the WAL.
     pub fn clear_damage(&self, group_id: u32) -> Result<(), WalError> {
         remove_group::clear_damage(&self.shared, group_id)
     }
@@ -295,7 +297,7 @@ impl Wal {
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
-            // There is no idle timer without threads, so the timeout always counts as elapsed.
+            // There is no idle timer without threads, so `idle_timeout_elapsed` is always true.
             let outcome = self.shared.writer.lock().step(&self.shared, true)?;
             Ok(outcome == StepOutcome::Progress
                 || self.shared.preallocator.lock().step(&self.shared)?)
@@ -314,16 +316,16 @@ impl Wal {
         self.shared.wake_preallocator.notify_all();
     }
 
-    /// Durably clears `GroupState::damage`. Call it once the group has received every entry that it
-    /// may have acknowledged. Blocks.
+    /// Durably clears `GroupState::damage`, the mark of a group that lost data to corruption. Call
+    /// it once the group has again received every entry that it may have acknowledged. Blocks.
     ///
     /// After an `Io` error the group remains marked as damaged. The error is not fatal for the WAL.
     pub fn set_repaired(&self, group_id: u32) -> Result<(), WalError> {
         repair::set_repaired(&self.shared, group_id)
     }
 
-    /// Returns the values that the storage engine polls in every event-loop iteration. Does not
-    /// allocate.
+    /// Returns the durable sequence numbers and a few status fields. Does not allocate, so it can
+    /// be called in every event-loop iteration.
     pub fn progress(&self) -> WalProgress {
         self.shared.progress()
     }

@@ -20,8 +20,8 @@ use super::types::{PAGE_BYTES, WalOptions};
 use super::writer::StepOutcome;
 use crate::sys::{FileSystem, OpenMode};
 
-/// Recovers the WAL and starts a new segment with a full checkpoint. A file that may have been
-/// affected by a crash is never appended to.
+/// Recovers the WAL and starts a new segment, because a file that a crash may have affected is
+/// never appended to. `notify` is called when writes become durable or fail; see `Wal::open`.
 ///
 /// On a full disk the new segment is a small one, mainly for votes. If even that does not fit, the
 /// WAL opens anyway: reads work, and writes wait for space.
@@ -35,9 +35,12 @@ pub fn open(
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
     let list_segments = || Ok(segment_numbers(&list_files()?));
+    // The salt is random for each open, so it also serves as a unique id for a repair.
     let repair_options = (&options.repair_groups[..], options.salt);
+    // Runs ordinary recovery, and repairs only if that finds a corruption.
     let (Recovered { mut state, writer }, repair_state) =
         repair::open(&*fs, dir, list_segments, repair_options)?;
+    // Initialize the cached size of all Raft configurations, which bounds a checkpoint's size.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
     let file_names = list_files()?;
     remove_obsolete_files(&*fs, dir, &file_names, &state)?;
@@ -118,6 +121,7 @@ fn adopt_spares(
 /// if the disk is full.
 fn begin_segment(shared: &Shared) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
+        // No progress means that the disk has no space for a normal spare.
         if !shared.preallocator.lock().step(shared)? {
             shared.preallocator.lock().prepare_small(shared)?;
             break;

@@ -1,10 +1,11 @@
 //! Preallocates *spare* files that become the next segments, and recycles or deletes obsolete
 //! segments.
 //!
-//! A new file is filled with zeros and synced before it holds frames. A frame's fsync then has no
-//! metadata to commit, and an append cannot run out of disk space. A recycled file keeps its old
-//! bytes. They are never mistaken for valid frames, because each frame carries the segment's number
-//! and the current salt.
+//! A new file is filled with zeros and synced before it holds frames, the units that the WAL
+//! writes. A frame's fsync then has no metadata to commit, and an append cannot run out of disk
+//! space. A recycled file keeps its old bytes. They are never mistaken for valid frames, because
+//! each frame carries the segment's number and a *salt*, a random value that changes each time the
+//! WAL is opened.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -21,15 +22,17 @@ pub struct Preallocator {
     /// Number of the last spare file. Numbers are not reused while the WAL is open, so a new file
     /// never takes the name of a deleted one.
     last_number: u64,
+    /// Deleted files that are still open. They are truncated chunk by chunk, because freeing a
+    /// large file at once would delay the writer's fsyncs.
     shrinker: FileShrinker<Arc<dyn File>>,
     partial: Option<PartialSpare>,
     /// How many times the size of the next spare was halved because the disk had no space for it.
     halvings: u32,
 }
 
-/// One spare is ready for the next rotation, and one more slot receives a recycled segment. A WAL
-/// that is compacted as fast as it grows then reuses the same files, and never zeroes or deletes
-/// one.
+/// The number of spares to keep: one that is ready to become the next segment, and one that was
+/// recycled from an obsolete segment. If the log is compacted as fast as it grows, the same files
+/// are reused forever, and none has to be zeroed or deleted.
 pub const SPARES_MAX: usize = 2;
 
 /// Size of the fallback segment for a disk that has no space for a normal one. It holds votes and a
@@ -62,8 +65,8 @@ impl Preallocator {
         }
     }
 
-    /// Returns true while a file is being zeroed or shrunk chunk by chunk. The thread sleeps
-    /// between chunks to throttle the I/O.
+    /// Returns true while a file is being zeroed or shrunk chunk by chunk. The preallocator thread
+    /// sleeps between chunks to throttle the I/O.
     pub fn has_incremental_work(&self) -> bool {
         self.partial.is_some() || !self.shrinker.is_empty()
     }
@@ -116,16 +119,17 @@ impl Preallocator {
         let had_work =
             !retired.is_empty() || !large_spares.is_empty() || self.has_incremental_work();
         for segment in &retired {
-            self.recycle(shared, segment, false)?;
+            self.recycle(shared, segment, /* needs_spare */ false)?;
         }
         for spare in large_spares.drain(..) {
             remove_if_exists(shared, &spare.path)?;
         }
         self.discard_partial(shared)?;
-        self.shrinker.keep_newest(0);
+        self.shrinker.keep_newest(0); // closes all deleted files, which frees their space
         if shared.state.lock().spares.is_empty() {
             self.prepare_small(shared)?;
         }
+        // The WAL now has no normal spare, so it reports a full disk too.
         if !std::mem::replace(&mut shared.state.lock().disk_full, true) {
             (shared.notify)();
         }
@@ -194,6 +198,7 @@ impl Preallocator {
             Err(error) if error.is_resource_exhausted() => {
                 self.remove_temporary(shared)?;
                 let failed_bytes = self.next_spare_bytes(shared);
+                // Try half the size in the next step, unless the size is already at its minimum.
                 self.halvings += 1;
                 if self.next_spare_bytes(shared) < failed_bytes {
                     return Ok(true);
@@ -213,7 +218,9 @@ impl Preallocator {
     fn next_spare_bytes(&self, shared: &Shared) -> u64 {
         let state = shared.state.lock();
         let preferred_bytes = state.next_segment_bytes(&shared.options);
+        // `min_segment_bytes` holds exactly one write. Double it to leave space for later writes.
         let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
+        // The cap on the shift prevents an overflow.
         (preferred_bytes >> self.halvings.min(16))
             .max(min_bytes)
             .min(preferred_bytes)
@@ -290,8 +297,9 @@ impl Preallocator {
         Ok(())
     }
 
-    /// Frees all deleted files that are still being shrunk, and returns true so that the caller
-    /// retries. If there are none, sets `disk_full` and returns false.
+    /// Closes the deleted files that are still being shrunk, which frees their space at once, and
+    /// returns true so that the caller retries. If there are none, sets `disk_full` and returns
+    /// false.
     fn handle_disk_full(&mut self, shared: &Shared) -> bool {
         if !self.shrinker.is_empty() {
             self.shrinker.keep_newest(0);

@@ -17,8 +17,8 @@ pub struct ReadRun {
     locations: Vec<Location>,
 }
 
-/// The largest gap between two records of a run. It leaves space for a frame trailer, a frame
-/// header and some items.
+/// The largest gap between two records of a run. It covers the headers and metadata that lie
+/// between the records of two consecutive WAL writes.
 const GAP_BYTES_MAX: u32 = 4096;
 
 impl ReadRun {
@@ -29,7 +29,8 @@ impl ReadRun {
     }
 }
 
-/// See `Wal::tail_chunks`.
+/// Returns records `from..=to` from the tail without copying them, and the index of the last one
+/// returned. See `Wal::tail_chunks`.
 pub fn tail_chunks(
     shared: &Shared,
     group: u32,
@@ -80,8 +81,9 @@ pub fn read(
 }
 
 /// Returns the disk reads for the durable records, and the in-memory chunks for the remaining ones.
-/// Each run holds a reference to its segment, which prevents recycling. Both are looked up under
-/// one lock, because a record can be evicted from memory as soon as it is durable.
+/// Runs and chunks are looked up under one lock, because a record can be evicted from memory as
+/// soon as it is durable. Each run holds a reference to its segment, so that the file is not reused
+/// during the read.
 fn locate(
     shared: &Shared,
     group_id: u32,
@@ -113,6 +115,7 @@ fn locate(
         if index > from && bytes + location.length as usize > bytes_max {
             break;
         }
+        // Segment zero means that this record and all later ones are not durable yet.
         if location.segment == 0 {
             let tail = group.chunks(index, to, bytes_max.saturating_sub(bytes));
             let (chunks, _) = tail.expect("a record that is not durable must be in memory");

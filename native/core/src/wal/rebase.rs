@@ -10,11 +10,12 @@
 //!          state is unchanged, except that the commit index is raised to the base.
 //! Why:     whether to keep the entries is decided here, where the whole log is known, and the
 //!          decision is stored in the item. Recovery could not always decide, because the segment
-//!          with the base entry may have been deleted. Items precede records in a frame, and a base
-//!          never shares a frame with earlier records (`frame_builder::build`), so recovery applies
-//!          both in submission order. Until the base is durable, checkpoints describe the old log,
-//!          and no segment with entries of the group is deleted (`State::oldest_needed`).
-//! Assumes: the engine makes the snapshot's state durable before it submits the base.
+//!          (WAL file) with the base entry may have been deleted. Items precede records in a frame,
+//!          and a base never shares a frame with earlier records (`frame_builder::build`), so
+//!          recovery applies bases and records (log entries) in submission order. Until the base is
+//!          durable, checkpoints describe the old log, and no segment with entries of the group is
+//!          deleted (`State::oldest_needed`).
+//! Assumes: the caller makes the snapshot's state durable before it submits the base.
 //! Tested:  tests/wal/rebase.rs (against a model, with a crash at every operation, and with every
 //!          bit flipped).
 
@@ -26,8 +27,9 @@ use super::state::{QueuedBase, State, Submission};
 use super::submit::{LastEntries, check_checkpoint_size};
 use super::types::{Base, Batch};
 
-/// Validates and queues a base, and returns its WAL sequence number. `conf` is (index,
-/// `ConfState`), and is stored unless the kept entries have a newer configuration.
+/// Validates and queues a base, and returns its WAL sequence number. `conf` is the snapshot's
+/// encoded Raft configuration with its index, and is stored unless the kept entries have a newer
+/// one.
 pub fn enqueue(
     state: &mut State,
     group_id: u32,
@@ -39,6 +41,8 @@ pub fn enqueue(
     let keeps_entries = validate(state, group_id, &base)?;
     let conf = conf
         .filter(|(index, _)| !keeps_entries || latest_conf_index(state, group_id) <= Some(*index));
+    // The base may add a group or a configuration, and so enlarge checkpoints. Describe it as a
+    // batch to reuse the size check of ordinary submissions.
     let batch = Batch {
         confs: conf
             .into_iter()
@@ -52,6 +56,7 @@ pub fn enqueue(
     group.apply_base(&base, keeps_entries);
     let mut confs = Vec::new();
     for (group_id, index, conf) in batch.confs {
+        // Account for the configuration in the size of future checkpoints.
         state.reserve_conf_bytes(group_id, conf.len());
         confs.push((group_id, index, Arc::from(conf)));
     }
@@ -66,6 +71,7 @@ pub fn enqueue(
         }),
         removed_group: None,
         records: Vec::new(),
+        // Unused, because this submission has no records to number.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),
@@ -89,6 +95,8 @@ fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError>
     let Some(group) = state.groups.get(&group_id) else {
         return Ok(false);
     };
+    // Entries that the caller has released with `Wal::compact` count as compacted, even if they are
+    // still on disk.
     let compacted_index = group.compacted_index.max(group.released_index);
     if base.index < compacted_index {
         return reject("the base is below the compacted index");

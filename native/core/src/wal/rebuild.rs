@@ -23,13 +23,15 @@ use crate::record;
 #[derive(Default)]
 pub struct Replayer {
     groups: BTreeMap<u32, GroupLog>,
-    /// (index, term) of each group's last compacted entry, from the latest checkpoint or base.
+    /// Each group's *compaction point*: the (index, term) of its last compacted entry, from the
+    /// latest checkpoint or base. Until `finish`, `GroupLog::compacted_index` is a different value:
+    /// the index after which the replayed entries happen to start.
     compacted: BTreeMap<u32, (u64, u64)>,
     /// Each group's rewritten entries that precede the start of its replayed log. `finish` prepends
     /// them.
     rewritten: BTreeMap<u32, RewrittenEntries>,
     segment_number: u64,
-    /// A summary of the records in each segment, by segment number.
+    /// The size of the records and each group's highest index in each segment, by segment number.
     contents: BTreeMap<u64, SegmentContents>,
     /// The sequence number and previous checksum that the next segment's header must have. `None`
     /// before the first segment.
@@ -185,6 +187,7 @@ impl Replayer {
         persisted.hard_state = item.hard_state;
         (persisted.last_index, persisted.last_term) = (item.last_index, item.last_term);
         (persisted.last_time, persisted.next_revision) = (item.last_time, item.next_revision);
+        // The entries before the first checkpoint are in deleted segments, so the log starts empty.
         group.reset_to(item.last_index, item.last_term);
         true
     }
@@ -213,10 +216,11 @@ impl Replayer {
             return false;
         }
         if header.index <= group.compacted_index {
-            // The record overwrites entries from deleted segments. The preceding term is unknown
-            // here; `finish` takes it from the last checkpoint.
+            // The record overwrites entries from deleted segments. Zero stands for the unknown term
+            // of the preceding entry; `finish` takes that term from the last checkpoint.
             group.reset_to(header.index - 1, 0);
             if let Some(rewritten) = self.rewritten.get_mut(&header.group) {
+                // Drop the copies of the overwritten entries.
                 rewritten.split_off(&header.index);
             }
         }
@@ -265,7 +269,7 @@ impl Replayer {
     }
 
     /// Returns true if no entry is missing between `index` and the start of the group's replayed
-    /// log.
+    /// log: either there is no gap, or rewritten entries fill it.
     fn has_entries_after(&self, group_id: u32, index: u64) -> bool {
         let group = self.groups.get(&group_id);
         let compacted_index = group.map_or(0, |group| group.compacted_index);
@@ -278,9 +282,9 @@ impl Replayer {
     /// Returns true if the log contained the base entry, so that its later entries validly follow
     /// the base.
     ///
-    /// The entry itself may no longer be on disk, because released entries are not rewritten. It
-    /// still must have matched the base if it was committed. The same holds if the next entry has
-    /// the base's term, because then one leader created both in sequence.
+    /// The entry at the base's index may no longer be on disk, because entries that the caller has
+    /// discarded are not rewritten. That entry is known to have matched the base in two cases: it
+    /// was committed, or the next entry has the base's term, so that one leader created both.
     fn contains_base(&self, group_id: u32, base: &Base) -> bool {
         let Some(group) = self.groups.get(&group_id) else {
             return false;
@@ -313,9 +317,9 @@ impl Replayer {
         }
     }
 
-    /// After a corruption, applies each group's compaction point (its last compacted entry) from
-    /// `repair_state`, which may come from a checkpoint beyond the corruption. Returns the encoded
-    /// `Base` items that the next checkpoint must include.
+    /// Called after a corruption. `repair_state` has a compaction point for each group, possibly
+    /// from a checkpoint beyond the corruption. Makes each log start no earlier than that point,
+    /// and returns the encoded `Base` items that record these changes, for the next checkpoint.
     pub fn apply_salvaged_bases(&mut self, repair_state: &RepairState) -> Vec<u8> {
         let mut items = Vec::new();
         for GroupRepairState { group, base, .. } in &repair_state.groups {
@@ -329,8 +333,8 @@ impl Replayer {
                     ..*base
                 },
             };
-            // Entries that were rewritten to a place after the corruption are lost. If that leaves
-            // a gap, the remaining entries must be dropped too.
+            // A rewritten entry is lost if its copy lies after the corruption. If that leaves a gap
+            // in the log, the entries after the gap must be dropped too.
             let is_contiguous = self.has_entries_after(*group, base.index);
             if is_newer || !is_contiguous {
                 let keeps_entries = is_contiguous && self.contains_base(*group, &base);
@@ -378,7 +382,8 @@ impl Replayer {
         Ok(groups)
     }
 
-    /// Returns the error for a corruption of unknown extent.
+    /// Returns the error for a corruption of unknown extent. It names a group only if the WAL has
+    /// just one.
     pub fn corruption_error(&self, file: &Path, offset: u64, reason: &'static str) -> WalError {
         let single_group = (self.groups.len() == 1)
             .then(|| self.groups.iter().next())
@@ -414,6 +419,8 @@ impl Replayer {
         else {
             return error;
         };
+        // A header has a nonzero `first_index` only if its frame holds records of exactly one
+        // group.
         if let Some(header) = header.filter(|header| header.first_index > 0) {
             *group = Some(header.group);
             *first_index = header.first_index;

@@ -52,9 +52,9 @@ struct SegmentFile {
     header: SegmentHeader,
 }
 
-/// Recovers from the given segments, which must be in ascending order. `repair_state` exists after
-/// a corruption. If no segment was created since then, only the frames before the corruption are
-/// read.
+/// Recovers from the given segments, which must be in ascending order. `repair_state` is the saved
+/// result of examining an earlier corruption (see `repair.rs`). If no segment was created since
+/// that corruption, only the frames before it are read.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -62,6 +62,7 @@ pub fn recover(
     repair_state: Option<&RepairState>,
 ) -> Result<Recovered, WalError> {
     let mut replayer = Replayer::default();
+    // Without segments, the WAL is new, or a repair has set all of its files aside.
     let Some(&last_segment) = segment_numbers.last() else {
         let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
             replayer.apply_salvaged_bases(repair_state)
@@ -86,6 +87,7 @@ pub fn recover(
         });
     };
     let newest = open_segment(fs, dir, last_segment, &replayer)?;
+    // The process may have died before the newest segment's rename was durable.
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     let repair_state =
         repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
@@ -141,6 +143,8 @@ pub fn recover(
             },
         );
     }
+    // After a corruption, apply compactions that only a checkpoint beyond it has recorded. The
+    // returned items go into the next checkpoint.
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
         replayer.apply_salvaged_bases(repair_state)
     });
@@ -160,6 +164,7 @@ pub fn recover(
         bytes: newest.bytes as usize,
         recovered: true,
     };
+    // The writer continues the chain of frames. Its other fields have their initial values.
     let writer = Writer {
         active: Some(active),
         segment: last_segment,
@@ -330,6 +335,7 @@ fn read_frames<'a>(
             }
             break;
         };
+        // If the next segment existed, the loop would have stopped before the seal.
         if frame.header.kind == FrameKind::Seal {
             return Err(replayer.corruption_error(
                 path,

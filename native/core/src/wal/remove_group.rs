@@ -1,5 +1,8 @@
 //! Permanently removes a group's log after its replica was removed.
 //!
+//! The removal is stored as a `RemoveGroup` *item*: metadata in a *frame*, the unit that the WAL
+//! writes to its *segment* files. A *checkpoint* is a frame with the state of all groups.
+//!
 //! SAFETY: a removed log never reappears, and a later group with the same id starts empty.
 //! Claim:   once the removal is durable, recovery finds only what was submitted for the group after
 //!          the removal.
@@ -7,7 +10,7 @@
 //!          the group is accepted until the item is durable. Recovery drops the group when it reads
 //!          the item. Segments are deleted oldest first, so the item outlives every older frame.
 //!          Later checkpoints omit the group, so it takes no space.
-//! Assumes: only the writer removes groups from `State`, and only between two frames.
+//! Assumes: only the writer thread removes groups from `State`, and only between two frames.
 //! Tested:  tests/wal/remove_group.rs crashes at every operation, and re-creates removed groups.
 
 use std::sync::Arc;
@@ -17,8 +20,9 @@ use super::repair_state::RepairState;
 use super::shared::Shared;
 use super::state::{State, Submission};
 
-/// Queues the removal and returns its WAL sequence number. Returns the last assigned number if the
-/// group does not exist.
+/// Queues the removal and returns its WAL sequence number, by which the caller learns when it is
+/// durable. If the group does not exist, queues nothing and returns the previous submission's
+/// number.
 pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
     let Some(group) = state.groups.get_mut(&group_id) else {
         return state.last_seq;
@@ -34,6 +38,7 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
         base: None,
         removed_group: Some(group_id),
         records: Vec::new(),
+        // Unused, because this submission has no records (log entries) to number.
         first_serial: state.last_serial + 1,
         durable_records: 0,
         commits: Vec::new(),
@@ -66,8 +71,10 @@ pub fn reject_if_removing(
 /// Drops the group from memory. Called once the `RemoveGroup` item is durable.
 pub fn publish(state: &mut State, group_id: u32) {
     if let Some(group) = state.groups.remove(&group_id) {
+        // Checkpoints no longer need space for the group's Raft configuration.
         state.total_conf_item_bytes -= group.conf_item_bytes;
     }
+    // The group's entries no longer keep any segment from being deleted.
     for segment in state.segments.values_mut() {
         segment.contents.last_indexes.remove(&group_id);
     }

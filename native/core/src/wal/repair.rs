@@ -1,10 +1,11 @@
 //! Opens a corrupted WAL with the frames that precede the corruption, and reports what each group
 //! may have lost.
 //!
-//! The *intact range* is the chain of valid frames before the corruption. The *salvage scan*
-//! (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The affected segment files
-//! are *quarantined*: set aside under another name. The *repair state* (`repair_state.rs`) is the
-//! file that records these results.
+//! A frame is the unit that the WAL writes to its segment files, and a *checkpoint* is a frame with
+//! the state of all groups. The *intact range* is the chain of valid frames before the corruption.
+//! The *salvage scan* (`salvage.rs`) reads the bytes after it for terms, votes and indexes. The
+//! affected segment files are *quarantined*: set aside under another name. The *repair state*
+//! (`repair_state.rs`) is the file that records these results.
 //!
 //! SAFETY: a replica with a corrupted WAL honors every vote that is still readable, and knows that
 //! it may have lost other votes and entries.
@@ -14,15 +15,15 @@
 //!          `open` reports the damage until `set_repaired` is called, even after a crash during
 //!          repair. (4) No byte of the WAL is destroyed.
 //! Why:     (1) Frames are read in order. The first invalid frame ends the logs of all groups,
-//!          because it may have held data of any group. The WAL's start comes from the latest valid
-//!          checkpoint, even one after the corruption, because older segments may already be
-//!          deleted. (2) The salvage scan reads every valid frame after the corruption, and the
-//!          next segment starts with the values that it found. (3) The repair state is durable
-//!          before any segment is changed, and every step is idempotent. (4) Segments are renamed,
-//!          not deleted. The segment in which the intact range ends is copied before it is
-//!          truncated.
-//! Assumes: segments after the intact range predate the repair until the stage is `Quarantined`. A
-//!          replica does not vote or acknowledge entries while `GroupState::damage` is set.
+//!          because it may have held data of any group. Reading starts at the segment that the
+//!          latest valid checkpoint names, even if that checkpoint lies after the corruption,
+//!          because older segments may already be deleted. (2) The salvage scan reads every valid
+//!          frame after the corruption, and the next segment starts with the values that it found.
+//!          (3) The repair state is durable before any segment is changed, and every step is
+//!          idempotent. (4) Segments are renamed, not deleted. The segment in which the intact
+//!          range ends is copied before it is truncated.
+//! Assumes: no new segment is created before the repair reaches `Stage::Quarantined`. A replica
+//!          does not vote or acknowledge entries while `GroupState::damage` is set.
 //! Tested:  tests/wal/repair.rs flips every bit of a small log and crashes at every operation of a
 //!          repair, and compares the result with the log's history.
 
@@ -76,8 +77,8 @@ impl SegmentInfo {
         sys::read_file(fs, &self.path).map_err(WalError::io("read", &self.path))
     }
 
-    /// Returns the salt of the segment's frames. It distinguishes them from stale bytes in a
-    /// recycled file.
+    /// Returns the segment's salt, a random value in each of its frames that distinguishes them
+    /// from stale bytes in a recycled file.
     fn salt(&self) -> Option<u64> {
         let header_salt = self.header.map(|header| header.salt);
         header_salt.or(self.first_frame.map(|first_frame| first_frame.salt))
@@ -108,14 +109,15 @@ pub fn plan(
         .map(|number| SegmentInfo::read(fs, dir, *number));
     let segments = probes.collect::<Result<Vec<SegmentInfo>, WalError>>()?;
     let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentInfo::salt).collect();
-    // Scan the whole WAL first. Its latest checkpoint names the first segment, from which the
-    // intact range is measured.
-    let mut full_scan = SalvageScan::new(0, salts.clone());
+    // Scan the whole WAL first. Its latest checkpoint names the oldest needed segment, where the
+    // intact range starts.
+    let mut full_scan = SalvageScan::new(/* sequence */ 0, salts.clone());
     for segment in &segments {
-        full_scan.scan_segment(segment.number, &segment.bytes(fs)?, 0);
+        full_scan.scan_segment(segment.number, &segment.bytes(fs)?, /* offset */ 0);
     }
     let checkpoint = full_scan.latest_checkpoint.take().unwrap_or_default();
     let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
+    // Scan only the bytes after the intact range, to learn whether any write may be untraceable.
     let mut tail_scan = SalvageScan::new(intact.next_sequence, salts);
     for segment in segments
         .iter()
@@ -200,12 +202,14 @@ fn intact_range(
             next_header.filter(|next_header| next_header.segment == expected_number + 1);
         let bytes = segment.bytes(fs)?;
         let mut scanner = FrameScanner::new(&bytes, header);
-        // Advance over valid frames, up to a seal or the start of the next segment.
+        // Advance over valid frames, up to a seal (the frame that ends a segment) or the next
+        // segment's first sequence number.
         while next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence)
             && scanner
                 .next_frame()
                 .is_some_and(|frame| frame.header.kind != FrameKind::Seal)
         {}
+        // The segment has no valid frame.
         if scanner.offset == SEGMENT_HEADER_BYTES {
             break;
         }
@@ -243,7 +247,9 @@ impl GroupRepairState {
             previous_description => format!("{error}; before: {previous_description}"),
         };
         let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
+        // The higher term wins. Within a term, a vote wins over zero (no vote).
         let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
+        // The last compacted entry, after which the repaired log starts.
         let base = checkpoint
             .groups
             .get(&group)
@@ -254,7 +260,8 @@ impl GroupRepairState {
                 time: salvaged.last_time,
                 next_revision: salvaged.next_revision,
             });
-        // Use the latest configuration that is known to be committed, or else the oldest one.
+        // Use the latest configuration up to the compacted index, which is certainly committed. If
+        // there is none, use the oldest one found.
         let confs = full_scan.confs.get(&group);
         let conf = confs.and_then(|confs| {
             let committed = confs.range(..=base.index).next_back();
@@ -267,6 +274,7 @@ impl GroupRepairState {
                 highest_index: previous_damage.highest_index.max(salvaged.last_index),
                 highest_term: term,
                 highest_term_vote: vote,
+                // True if the group cannot have acknowledged anything beyond these values.
                 is_exact: tail_scan.is_exact(group)
                     && unrepaired.is_none_or(|previous| previous.damage.is_exact),
             },
@@ -326,9 +334,10 @@ fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalEr
     file.sync().map_err(WalError::io("sync", to))
 }
 
-/// Recovers the WAL, and repairs it if it is corrupted and `required_groups` is not empty (see
-/// `WalOptions::repair_groups`). `repair_id` makes the names of quarantined files unique. Also
-/// returns the repair state, if any.
+/// Recovers the WAL, and returns the result with the repair state, if any. A corruption is an error
+/// if `required_groups` is empty. Otherwise it is repaired, and those groups are reported as
+/// damaged along with all groups found in the WAL. `repair_id` makes the names of quarantined files
+/// unique.
 pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
@@ -396,7 +405,8 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
     }
 }
 
-/// See `Wal::set_repaired`.
+/// Durably marks a group as repaired, once it has again received every entry that it may have
+/// acknowledged.
 pub fn set_repaired(shared: &Shared, group: u32) -> Result<(), WalError> {
     {
         let mut guard = shared.repair_state.lock();

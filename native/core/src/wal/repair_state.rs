@@ -1,6 +1,6 @@
 //! The repair state of a corrupted WAL, stored in the file `damage`. It records which part of the
-//! WAL is intact, which segments are quarantined (set aside under another name), and which votes
-//! and entries each group may have acknowledged.
+//! WAL is intact, which segments (WAL files) are quarantined (set aside under another name), and
+//! which votes and entries each group may have acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
 //! repaired. A healthy WAL does not have this file. The number before each field is its byte offset:
@@ -39,7 +39,8 @@ pub enum Stage {
     Quarantined = 2,
 }
 
-/// The prefix of the WAL that precedes the first corruption.
+/// The prefix of the WAL that precedes the first corruption: a chain of frames, the numbered and
+/// checksummed units that the WAL writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntactRange {
     pub first_segment: u64,
@@ -49,7 +50,7 @@ pub struct IntactRange {
     pub end_offset: u64,
     /// Sequence number of the first frame after the range.
     pub next_sequence: u64,
-    /// Commit checksum of the last intact frame.
+    /// Checksum of the last intact frame, which the next frame's header must repeat.
     pub last_checksum: u32,
 }
 
@@ -57,8 +58,10 @@ pub struct IntactRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupRepairState {
     pub group: u32,
+    /// The estimate of the loss that is reported to the caller.
     pub damage: Damage,
-    /// Lower bound for the term and vote that recovery reports.
+    /// Lower bound for the term and vote that recovery reports. They keep applying after the group
+    /// is repaired, when `damage` is no longer reported.
     pub term: u64,
     pub vote: u64,
     /// The last compacted entry. The recovered log must not start before it. All zeros if the log
@@ -66,6 +69,7 @@ pub struct GroupRepairState {
     pub base: Base,
     /// Configuration and its index, used if the intact range has no configuration for the group.
     pub conf: Option<(u64, Vec<u8>)>,
+    /// True once the group has again received every entry that it may have acknowledged.
     pub repaired: bool,
 }
 
@@ -75,7 +79,8 @@ pub struct RepairState {
     /// Identifies this repair in the names of quarantined files.
     pub id: u64,
     pub intact: IntactRange,
-    /// Numbers of the last segment of the intact range and of all later segments.
+    /// Numbers of the segments to quarantine: the last segment of the intact range, which is
+    /// copied, and all later segments, which are renamed.
     pub quarantined: Vec<u64>,
     pub groups: Vec<GroupRepairState>,
 }

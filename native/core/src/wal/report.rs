@@ -5,8 +5,9 @@ use super::items::CheckpointedGroup;
 use super::types::{DurableGroup, GroupState, GroupStatus};
 
 impl GroupLog {
-    /// Returns the group's item for a checkpoint, the WAL frame that stores the state of all
-    /// groups. The argument identifies the group's last compacted entry.
+    /// Returns the group's part of a checkpoint, the WAL frame that stores the durable state of all
+    /// groups. The last compacted entry is an argument because the checkpoint itself may advance
+    /// it.
     pub fn checkpoint_item(
         &self,
         (compacted_index, compacted_term): (u64, u64),
@@ -17,6 +18,7 @@ impl GroupLog {
             compacted_term,
             last_index: self.persisted.last_index,
             last_term: self.persisted.last_term,
+            // The replicated clock for key expiry, and the key-value revision counter.
             last_time: self.persisted.last_time,
             next_revision: self.persisted.next_revision,
         }
@@ -30,10 +32,11 @@ impl GroupLog {
         }
     }
 
-    /// See `Wal::durable_group`.
+    /// Returns the group's hard state and index range as of the last completed fsync.
     pub fn durable_summary(&self) -> DurableGroup {
         DurableGroup {
             hard_state: self.persisted.hard_state,
+            // `compacted` is the (index, term) of the last compacted entry.
             first_index: self.persisted.compacted.0 + 1,
             last_index: self.persisted.last_index,
             last_term: self.persisted.last_term,
@@ -61,6 +64,7 @@ impl GroupLog {
                 .conf
                 .as_ref()
                 .map(|(index, conf)| (*index, conf.to_vec())),
+            // The configuration entries in the log after `conf`.
             conf_records: self.conf_records.clone(),
             damage: self.damage.clone(),
         }

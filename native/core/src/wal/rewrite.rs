@@ -8,17 +8,19 @@
 //! All groups share the WAL. A group that is idle, or that retains entries for an unreachable
 //! follower, could pin old segments with only a few records. So when most of the WAL is garbage,
 //! the live records of the oldest segment are rewritten. Rewriting starts after each rotation, and
-//! alternates frame by frame with queued submissions. On a full disk no rotation can happen before
-//! a segment is freed, so rewriting starts as soon as it would free space.
+//! its frames (synced writes) alternate with those of the caller's queued writes. On a full disk no
+//! rotation can happen before a segment is freed, so rewriting starts as soon as it would free
+//! space.
 //!
 //! SAFETY: every live record is on disk at all times, and recovery finds it at the right index.
 //! Claim:   rewriting does not change which entries a group has after a crash.
-//! Why:     a segment is released only after the copies are durable. The copies are stored in
+//! Why:     a segment is deleted only after the copies are durable. The copies are stored in
 //!          `Rewrite` frames, whose records never overwrite entries during recovery (see
-//!          `rebuild.rs`). Frames are written one at a time, so if an entry is overwritten while it is
-//!          being copied, the new entry follows the copy in the WAL and wins.
-//! Assumes: a group is not rewritten while an overwrite or a base for it is queued. Until that is
-//!          durable, recovery needs the old entries, which the submitted state no longer lists.
+//!          `rebuild.rs`). Frames are written one at a time, so if an entry is overwritten while it
+//!          is being copied, the new entry follows the copy in the WAL and wins.
+//! Assumes: a group is not rewritten while a write that replaces its entries is queued: an
+//!          overwrite or a snapshot installation (`Wal::rebase`). A crash would undo that write, so
+//!          recovery would need the old entries, which the in-memory index no longer lists.
 //! Tested:  tests/wal/rewrite.rs (against a model, with a crash at every operation, and with every
 //!          bit flipped); tests/wal/rewrite_disk_full.rs.
 
@@ -39,8 +41,8 @@ pub struct RewriteBatch {
     records: Vec<RewriteRecord>,
     /// The disk reads that fetch `records`, in the same order, by group.
     runs: Vec<(u32, Vec<ReadRun>)>,
-    /// (group, released index) of each group that has no live records left in the source segment
-    /// after this batch.
+    /// (group, highest released index) of each group that has no live records left in the source
+    /// segment after this batch.
     finished_groups: Vec<(u32, u64)>,
 }
 
@@ -106,17 +108,18 @@ pub fn plan(
         batch.runs.push((group_id, runs));
         batch.finished_groups.push((group_id, group.released_index));
     }
-    // If no group finished, the segment is pinned only by a queued `Wal::rebase`, and copying does
-    // not help.
+    // An empty list means that the loop skipped every group, so the segment has no live records. It
+    // is kept only until a queued snapshot installation is durable, and copying cannot help.
     (!batch.finished_groups.is_empty()).then_some(batch)
 }
 
 /// Returns true if garbage makes up at least half of all record bytes and at least two segments'
-/// worth. This avoids copying records that compaction would soon release, and keeps the rewritten
-/// bytes below the newly written bytes.
+/// worth. The first condition keeps the copied bytes below the newly written bytes. The second
+/// avoids copying records that compaction would soon release.
 fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
     let (mut total_bytes, mut largest_segment_bytes) = (0, 0);
     for (_, segment_entry) in state.segments.range(segments) {
+        // `contents.bytes` is the size of the records, and `segment.bytes` that of the file.
         total_bytes += segment_entry.contents.bytes;
         largest_segment_bytes =
             largest_segment_bytes.max(segment_entry.segment.bytes.load(Ordering::Relaxed));
@@ -203,5 +206,7 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
     }
     let segment_entry = state.segments.get_mut(&segment);
     let segment_entry = segment_entry.expect("a segment with live records must not be released");
+    // Lower each finished group's last index in the source segment to its released index, so that
+    // the group no longer keeps the segment from being deleted.
     segment_entry.contents.last_indexes.extend(finished_groups);
 }

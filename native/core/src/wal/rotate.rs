@@ -27,13 +27,13 @@ impl Writer {
     /// SAFETY: bytes after the last valid frame of the previous segment are never recovered later.
     /// Claim:   a torn frame that recovery has rejected stays rejected, whatever its sectors later
     ///          contain.
-    /// Why:     the new segment's header stores its first sequence number and the previous commit
-    ///          checksum. Recovery reads the older segment only up to that sequence number. The
-    ///          older segment is also truncated there.
+    /// Why:     the new segment's header stores its first sequence number and the previous frame's
+    ///          checksum. Frames are numbered consecutively across segments, and recovery reads the
+    ///          older segment only up to that number. The older segment is also truncated there.
     /// Assumes: the first append after recovery goes through this method, and the truncation
-    ///          happens after the new segment is durable. Resource exhaustion during rotation
-    ///          changes nothing, because the file does not have a segment's name yet and recovery
-    ///          ignores it.
+    ///          happens after the new segment is durable. A rotation that fails on a full disk
+    ///          changes nothing, because the new file does not have a segment's name yet and
+    ///          recovery ignores it.
     /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/disk_full.rs.
     pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<StepOutcome, WalError> {
         let number = self.segment + 1;
@@ -41,6 +41,8 @@ impl Writer {
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
         );
+        // The checkpoint names the oldest segment that is still needed, and each group's last
+        // compacted entry once the older segments are deleted.
         let (oldest_segment, compaction_points, checkpoint_items) = {
             let state = shared.state.lock();
             let oldest_segment = state.oldest_needed(number);
@@ -70,9 +72,11 @@ impl Writer {
             }
         };
         self.publish_segment(shared, path, &spare, (oldest_segment, &compaction_points));
+        // After each rotation, check whether copying records forward would free an old segment.
         self.rewrite = RewriteState::Due;
-        // The first checkpoint needs no later frame to prove its durability (see
-        // `FrameKind::Mark`): recovery always treats an invalid one as corruption.
+        // The writer normally follows the last frame with an empty *mark* frame, so that recovery
+        // can tell its corruption from a torn write. A first checkpoint needs none: it is durable
+        // before the rename, so an invalid one is always corruption.
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
             let (segment, sequence, previous_checksum, _) = saved_position;
@@ -80,6 +84,7 @@ impl Writer {
                 Err(error) if error.is_resource_exhausted() => {} // the seal only helps to detect a lost segment
                 result => result?,
             }
+            // `seal` truncates the unused end of a segment from before the restart.
             shared.state.lock().recovered_unused_bytes = 0;
         }
         Ok(StepOutcome::Progress)
@@ -120,6 +125,7 @@ impl Writer {
             bytes: spare.bytes as usize,
             recovered: false,
         });
+        // A checkpoint has no records, and so no index range.
         self.write_frame(shared, FrameKind::Checkpoint, checkpoint_items, &[], None)?;
         shared
             .fs
@@ -132,7 +138,8 @@ impl Writer {
         Ok(path)
     }
 
-    /// Registers the new, durable segment and releases the segments before `oldest_segment`.
+    /// Registers the new, durable segment, and queues the segments before `oldest_segment` for
+    /// recycling or deletion.
     fn publish_segment(
         &mut self,
         shared: &Shared,
@@ -160,6 +167,7 @@ impl Writer {
                 },
             );
             state.release(oldest_segment, compaction_points);
+            // The checkpoint has stored any state that was salvaged after a corruption.
             state.repair_items.clear();
         }
         shared.wake_preallocator.notify_all();

@@ -13,10 +13,10 @@
 //!          hard states, makes all groups inexact. A hard state in a later intact frame makes that
 //!          group's vote exact again, because terms never decrease. A later record does the same
 //!          for the group's last index. If only a record's payload is corrupted, the frame's items
-//!          can still be verified, because the commit checksum covers the records' checksums and
-//!          not their bytes.
-//! Assumes: a frame after the last intact one was either never acknowledged, or is detected as
-//!          missing by the sequence number of a later frame or of the next segment's header.
+//!          can still be verified, because the frame's checksum (`commit_checksum`) covers the
+//!          records' checksums and not their bytes.
+//! Assumes: if an acknowledged frame is lost, a later frame or the next segment's header reveals
+//!          the gap in the sequence numbers.
 //! Tested:  tests/wal/repair.rs flips every bit of a small log.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,9 @@ pub struct SalvagedGroup {
     pub term: u64,
     pub vote: u64,
     pub last_index: u64,
+    /// Log time: the replicated clock, stored in each entry, that decides key expiry.
     pub last_time: u64,
+    /// The first key-value revision that the next entry may use.
     pub next_revision: u64,
 }
 
@@ -57,7 +59,8 @@ impl GroupSet {
     }
 }
 
-/// The contents of a checkpoint frame.
+/// The contents of a checkpoint, a frame with the state of all groups and the oldest needed
+/// segment.
 #[derive(Default)]
 pub struct Checkpoint {
     pub oldest_segment: u64,
@@ -75,9 +78,11 @@ pub struct SalvageScan {
     exact_indexes: GroupSet,
     /// Sequence number of the next expected frame.
     sequence: u64,
-    /// True if the last frame found was a seal, which means that another segment must follow.
+    /// True if the last frame found was a seal, which ends a segment and means that another must
+    /// follow.
     ends_with_seal: bool,
-    /// The salts of the WAL's segments. A frame with another salt is left over in a recycled file.
+    /// The salts (random values that frames carry) of the WAL's segments. A frame with another salt
+    /// is left over in a recycled file.
     salts: BTreeSet<u64>,
 }
 
@@ -146,8 +151,10 @@ impl SalvageScan {
     }
 
     /// Ends the scan. `intact_end_sequence` is the sequence number of the first corrupted frame.
-    /// `is_tail_complete` is true if the newest segment has a valid header and its full length. If
-    /// frames may be missing at the end of the WAL, all groups become inexact.
+    /// `is_newest_complete` is true if the newest segment has a valid header and its full length.
+    ///
+    /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
+    /// is incomplete, its successor is lost, or no frame was found from the corruption onward.
     pub fn finish(&mut self, intact_end_sequence: u64, is_tail_complete: bool) {
         if !is_tail_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
             self.exact_votes.clear();
@@ -175,6 +182,7 @@ impl SalvageScan {
         self.advance_to(header.sequence);
         self.ends_with_seal = false;
         self.sequence = self.sequence.max(header.sequence + 1);
+        // A header has an index range only if all of the frame's records belong to one group.
         if header.first_index > 0 {
             let salvaged = self.groups.entry(header.group).or_default();
             salvaged.last_index = salvaged.last_index.max(header.last_index);
@@ -182,7 +190,7 @@ impl SalvageScan {
         if let Some(verified) = verify_frame(bytes, header) {
             self.scan_items(header, verified.items);
             if header.kind == FrameKind::Rewrite {
-                return header.frame_bytes(); // copies of records contain no new information
+                return header.frame_bytes(); // a `Rewrite` frame only has copies of older records
             }
             for view in record::records_trusted(verified.records).map_while(Result::ok) {
                 self.observe_record(&view.header());
@@ -193,7 +201,7 @@ impl SalvageScan {
             Some(item_bytes) => self.scan_items(header, item_bytes),
             None if header.items_bytes > 0 => {
                 self.exact_votes.clear();
-                self.exact_indexes.clear(); // the items may include a base or a checkpoint
+                self.exact_indexes.clear(); // the lost items may have raised a last index
             }
             None => {}
         }
@@ -269,7 +277,8 @@ impl SalvageScan {
         let Ok(view) = record::parse(bytes) else {
             return Some(unverified.bytes().len());
         };
-        // A record from a corrupted frame raises the last index, but does not make it exact.
+        // A record from a corrupted frame raises the last index, but later records of that frame
+        // may be lost. So undo the exactness that `observe_record` grants.
         let was_exact = self.exact_indexes.contains(view.header().group);
         self.observe_record(&view.header());
         if !was_exact {
@@ -279,7 +288,7 @@ impl SalvageScan {
     }
 }
 
-/// Returns the items of a corrupted frame if the commit checksum proves that they are intact.
+/// Returns the items of a corrupted frame if the frame's checksum proves that they are intact.
 fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]> {
     let bytes = bytes.get(..header.frame_bytes())?;
     let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);

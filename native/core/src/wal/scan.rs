@@ -45,12 +45,15 @@ impl<'a> FrameScanner<'a> {
         }
     }
 
-    /// Returns false for a stale frame from an earlier use of a recycled file.
+    /// Returns false for a stale frame from an earlier use of a recycled file. The salt is a random
+    /// value that changes each time the WAL is opened.
     fn belongs_to_segment(&self, header: &FrameHeader) -> bool {
         header.salt == self.segment_header.salt && header.segment == self.segment_header.segment
     }
 
-    /// Returns the header at `offset` if it continues the chain of frames. It may be a seal.
+    /// Returns the header at `offset` if it continues the chain of frames. It may be a seal. A
+    /// header's `synced_sequence` names the last frame that was durable when it was written, which
+    /// is always its predecessor.
     pub fn header(&self) -> Option<FrameHeader> {
         let header = FrameHeader::decode(self.bytes.get(self.offset..)?)?;
         let is_next = self.belongs_to_segment(&header)
@@ -84,8 +87,8 @@ impl<'a> FrameScanner<'a> {
         })
     }
 
-    /// Searches the rest of the segment for a frame header which proves that the frame at `offset`
-    /// was durable.
+    /// Searches the rest of the segment for the header of a later frame. Such a header proves that
+    /// the frame at `offset` was once durable, so that it is corrupted and not a torn write.
     pub fn find_later_header(&self) -> Option<FrameHeader> {
         let proves_durable = |header: &FrameHeader| {
             self.belongs_to_segment(header) && header.synced_sequence >= self.sequence

@@ -20,7 +20,8 @@ pub struct Shared {
     pub fs: Arc<dyn FileSystem>,
     pub dir: PathBuf,
     pub options: WalOptions,
-    /// See `Wal::open`.
+    /// Called when a write becomes durable, on a fatal error, and when the disk fills or has space
+    /// again.
     pub notify: Arc<dyn Fn() + Send + Sync>,
     pub state: Mutex<State>,
     /// True if `state.failure` is set. Callers check it very often, so it must be readable without
@@ -39,8 +40,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Takes a preallocated spare file that is large enough for the next queued write. Smaller
-    /// spares found on the way are queued for deletion.
+    /// Takes a spare (a preallocated file for the next segment of the WAL) that is large enough for
+    /// the next queued write. Smaller spares found on the way are queued for deletion.
     pub fn take_spare(&self) -> Option<Spare> {
         let mut state = self.state.lock();
         let min_bytes = state.min_segment_bytes().min(self.options.segment_bytes);
@@ -48,6 +49,7 @@ impl Shared {
             if spare.bytes >= min_bytes {
                 return Some(spare);
             }
+            // The deletion queue holds segments. A spare has no segment number, so it gets zero.
             state.retired.push_back(Arc::new(Segment {
                 number: 0,
                 path: spare.path,
@@ -78,7 +80,8 @@ impl Shared {
         (self.notify)();
     }
 
-    /// Runs `sync` and records its duration.
+    /// Runs `sync` and records its duration. The stored start time is at least 1, because zero
+    /// means that no fsync is in progress.
     pub fn measure_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
         let start = (self.options.clock_micros)();
         self.sync_stats
@@ -106,6 +109,7 @@ impl Shared {
         }
     }
 
+    /// Returns the age of the fsync in progress, at least 1. Returns zero if there is none.
     fn sync_pending_micros(&self) -> u64 {
         match self.sync_stats.pending_since_micros.load(Ordering::Relaxed) {
             0 => 0,
@@ -125,6 +129,7 @@ impl Shared {
                 .map(|(group_id, group)| group.status(*group_id))
                 .collect(),
             queued_bytes: state.queued_bytes,
+            // The "tail" is the in-memory cache of recent log entries.
             tail_bytes: state.cached_bytes,
             sync_count: self.sync_stats.count.load(Ordering::Relaxed),
             sync_micros: self.sync_stats.total_micros.load(Ordering::Relaxed),
@@ -159,7 +164,7 @@ impl SyncStats {
     }
 }
 
-/// `<number>.log`: a segment that holds frames.
+/// `<number>.log`: a segment, one of the files that hold the WAL's data.
 pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.log"))
 }

@@ -36,7 +36,8 @@ pub struct SegmentEntry {
     pub contents: SegmentContents,
 }
 
-/// A summary of all records that were written to a segment, including overwritten ones.
+/// A summary of all records that were written to a segment, including overwritten ones. `bytes` is
+/// their total size.
 #[derive(Default)]
 pub struct SegmentContents {
     /// Highest index of each group.
@@ -79,7 +80,8 @@ pub struct QueuedBase {
     pub keeps_entries: bool,
 }
 
-/// A queued batch, base or group removal that is not fully durable yet.
+/// A queued batch, base or group removal that is not fully durable yet. Submissions are numbered in
+/// order by `wal_seq`, their *WAL sequence number*, and `bytes` holds their records.
 pub struct Submission {
     pub wal_seq: u64,
     pub bytes: Arc<Vec<u8>>,
@@ -121,8 +123,8 @@ pub enum ShutdownMode {
 #[derive(Default)]
 pub struct State {
     pub groups: BTreeMap<u32, GroupLog>,
-    /// The sum of all groups' `conf_item_bytes`. It is cached because the writer needs it in every
-    /// step.
+    /// The space that all groups' Raft configurations may take in a checkpoint: the sum of their
+    /// `conf_item_bytes`. It is cached because the writer needs it in every step.
     pub total_conf_item_bytes: usize,
     pub queue: VecDeque<Submission>,
     /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
@@ -137,7 +139,8 @@ pub struct State {
     /// Serial number of the last submitted record.
     pub last_serial: u64,
     pub segments: BTreeMap<u64, SegmentEntry>,
-    /// Bytes after the last recovered frame. They are truncated at the next rotation.
+    /// Unused bytes at the end of the last segment from before the restart. They are truncated when
+    /// the next segment starts.
     pub recovered_unused_bytes: u64,
     /// Obsolete segments that the preallocator has yet to recycle or delete.
     pub retired: VecDeque<Arc<Segment>>,
@@ -146,8 +149,8 @@ pub struct State {
     pub writer_needs_spare: bool,
     pub cached_batches: VecDeque<CachedBatch>,
     pub cached_bytes: usize,
-    /// True while the store is out of disk space. Normal spares are then deleted, and no new ones
-    /// are prepared.
+    /// True while the key-value store is out of disk space. The WAL then frees space for it by
+    /// deleting all spares except a small one.
     pub store_disk_full: bool,
     /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
@@ -155,11 +158,12 @@ pub struct State {
     pub write_blocked: bool,
     pub failure: Option<WalError>,
     pub closing: Option<ShutdownMode>,
-    /// Encoded items that are written at the start of the next checkpoint after a repair. They
-    /// bring the replayed state up to the salvaged state, so that the checkpoint does not
-    /// contradict the preceding frames.
+    /// Encoded items that are written at the start of the first checkpoint after a corruption.
+    /// Repair can raise terms, votes and compacted indexes above those in the intact frames. These
+    /// items record the changes, so that recovery does not reject the checkpoint as contradicting
+    /// those frames.
     pub repair_items: Vec<u8>,
-    /// True if `Wal::compact` was called since the writer last checked for segments to release.
+    /// True if `Wal::compact` was called since the writer last checked for segments to retire.
     pub release_requested: bool,
     /// True once the writer thread has exited. The preallocator thread then exits too.
     pub writer_ended: bool,
@@ -196,6 +200,7 @@ impl State {
     }
 
     /// Returns a value that changes whenever entries are released or a submission becomes durable.
+    /// The sum itself has no meaning.
     pub fn progress_marker(&self) -> u64 {
         let released_indexes = self.groups.values().map(|group| group.released_index);
         self.durable_seq + released_indexes.sum::<u64>()
@@ -207,7 +212,7 @@ impl State {
         groups.any(|group| group.has_pending_overwrite(self.durable_seq))
     }
 
-    /// Returns true if writing a checkpoint would release at least one segment.
+    /// Returns true if writing a checkpoint would retire at least one segment.
     pub fn can_release(&self, active_segment: u64) -> bool {
         self.segments
             .keys()
@@ -294,8 +299,8 @@ impl State {
             .extend(obsolete.into_values().map(|entry| entry.segment));
     }
 
-    /// Evicts the oldest durable batches until the cache fits in `tail_bytes`. The caller should
-    /// drop the result after releasing the lock, because freeing large buffers is slow.
+    /// Evicts the oldest durable batches until the record cache fits in `tail_bytes`. The caller
+    /// should drop the result after releasing the lock, because freeing large buffers is slow.
     pub fn evict(&mut self, tail_bytes: usize) -> Vec<CachedBatch> {
         let mut evicted = Vec::new();
         while self.cached_bytes > tail_bytes {
@@ -318,7 +323,8 @@ impl State {
         evicted
     }
 
-    /// Returns the preferred size of the next segment. See `WalOptions::segment_bytes_first`.
+    /// Returns the preferred size of the next segment. If `segment_bytes_first` is set, segments
+    /// start at that size and grow with the WAL's size above `growth_threshold_bytes`.
     pub fn next_segment_bytes(&self, options: &WalOptions) -> u64 {
         let Some(first_segment_bytes) = options.segment_bytes_first else {
             return options.segment_bytes;
@@ -350,8 +356,9 @@ impl State {
                 + items::BASE_BYTES
                 + items::REMOVE_GROUP_BYTES
         });
-        // Space for the first checkpoint, a second one that releases old segments, the empty mark
-        // and seal frames (see `FrameKind`), and the next frame.
+        // Space for the first checkpoint, a second one that retires old segments, and the next
+        // write. The five overheads are an allowance for that write's frame and for the empty mark
+        // and seal frames (see `FrameKind`).
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES

@@ -18,6 +18,7 @@ pub type LastEntries = BTreeMap<u32, (u64, u64)>;
 /// A batch with its record boundaries. Parsing is done before the state lock is taken.
 pub struct ParsedBatch {
     records: Vec<QueuedRecord>,
+    /// The term of each of `records`.
     terms: Vec<u64>,
     batch: Batch,
 }
@@ -70,8 +71,9 @@ fn keep_last_per_group(batch: Batch) -> Batch {
     }
 }
 
-/// Validates and queues a batch, and returns its WAL sequence number. For an empty batch, returns
-/// the last assigned number.
+/// Validates and queues a batch, and returns its WAL sequence number, by which the caller learns
+/// when it is durable. For an empty batch, returns the previous submission's number.
+/// `segment_bytes` is the maximum size of a WAL file.
 pub fn enqueue(
     state: &mut State,
     parsed: ParsedBatch,
@@ -96,6 +98,7 @@ pub fn enqueue(
     }
     state.last_seq += 1;
     let bytes = Arc::new(batch.records);
+    // Serial numbers count all submitted records, and so tell apart two records with one index.
     let first_serial = state.last_serial + 1;
     for (record, &term) in records.iter().zip(&terms) {
         state.last_serial += 1;
@@ -113,6 +116,7 @@ pub fn enqueue(
         // `Wal::rebase`).
         hard_state.commit = hard_state.commit.max(existing.base_index);
         let submitted = &mut existing.submitted_hard_state;
+        // A new term or vote is written ahead of the queue. The commit index waits for its records.
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
             && !state.pending_votes.contains(&group)
         {
@@ -123,6 +127,7 @@ pub fn enqueue(
     }
     let mut confs = Vec::with_capacity(batch.confs.len());
     for (group, index, conf) in batch.confs {
+        // Account for the configuration in the size of future checkpoints.
         state.reserve_conf_bytes(group, conf.len());
         confs.push((group, index, conf.into()));
     }
@@ -187,6 +192,7 @@ fn check_records(
         let previous_term = match (last_entries.get(&group), state.groups.get(&group)) {
             (Some(&(last_index, term)), _) if index == last_index + 1 => Some(term),
             (Some(_), _) => return reject("the record indexes are not consecutive"),
+            // The caller has released this index for compaction, so it must not be overwritten.
             (None, Some(group)) if index <= group.released_index => None,
             (None, Some(group)) => group.term_at(index - 1),
             (None, None) => (index == 1).then_some(0),
@@ -238,9 +244,9 @@ fn check_hard_states(
     Ok(())
 }
 
-/// Rejects a batch that would make a checkpoint (the frame that holds the state of all groups)
-/// larger than an eighth of a segment file. Every segment must fit its first checkpoint, a second
-/// one that releases old segments, and a record.
+/// Rejects a batch that would make a checkpoint (the WAL write that holds the state of all groups)
+/// larger than an eighth of a segment file. The limit ensures that a segment fits a record and two
+/// checkpoints: the one that starts it, and one that allows older segments to be deleted.
 pub fn check_checkpoint_size(
     state: &State,
     batch: &Batch,

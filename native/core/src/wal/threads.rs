@@ -52,8 +52,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_default()
 }
 
-/// The writer's main loop. Submissions accumulate in the queue during each fsync, so group commit
-/// needs no timer.
+/// The writer's main loop. Submissions accumulate in the queue during each fsync and share the next
+/// one, so batching needs no timer.
 fn run_writer(shared: &Shared) -> Result<(), WalError> {
     let mut idle_timeout_elapsed = false;
     let mut poller = BusyPoller::new(shared.options.busy_poll);
@@ -63,6 +63,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
         }
         let outcome = shared.writer.lock().step(shared, idle_timeout_elapsed)?;
         if outcome == StepOutcome::Idle {
+            // Spin briefly before sleeping, which saves a wake-up if the next write comes soon.
             poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
         }
         let mut state = shared.state.lock();
@@ -70,6 +71,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
             return Ok(());
         }
         let draining = state.closing.is_some();
+        // Exit, sleep or continue. Each arm yields whether the writer was idle for `IDLE_TIMEOUT`.
         idle_timeout_elapsed = match outcome {
             StepOutcome::Progress => false,
             StepOutcome::Blocked if draining && (state.disk_full || state.write_blocked) => {
@@ -78,10 +80,12 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
             StepOutcome::Idle if draining && idle_timeout_elapsed => return Ok(()),
             // Skip the timeout when closing, so that the next step writes the final mark frame.
             StepOutcome::Idle if draining => true,
+            // The last write failed from resource exhaustion, such as a full disk.
             StepOutcome::Blocked if state.write_blocked => {
                 shared.wake_writer.wait_for(&mut state, DISK_FULL_RETRY);
                 false
             }
+            // The active segment is full, and the writer needs a spare.
             StepOutcome::Blocked => {
                 if state.spares.is_empty() {
                     state.writer_needs_spare = true;
@@ -90,6 +94,7 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
                 }
                 false
             }
+            // Sleep unless a write or a compaction (`release_requested`) arrived during the step.
             StepOutcome::Idle if state.queue.is_empty() && !state.release_requested => shared
                 .wake_writer
                 .wait_for(&mut state, IDLE_TIMEOUT)
@@ -115,6 +120,7 @@ fn run_preallocator(shared: &Shared) -> Result<(), WalError> {
         }
         if state.writer_ended {
             drop(state);
+            // Delete a spare that is only partly zeroed.
             return shared.preallocator.lock().discard_partial(shared);
         }
         if made_progress

@@ -25,11 +25,12 @@ pub struct WalOptions {
     /// existing ones together, up to `segment_bytes`. A small WAL then uses little disk space. A
     /// segment is made larger if a record requires it.
     pub segment_bytes_first: Option<u64>,
-    /// Only the WAL's size above this threshold makes new segments grow. A WAL that is compacted
-    /// often keeps small segments, and opens quickly.
+    /// Only with `segment_bytes_first`: this much of the existing segments' size is ignored when
+    /// the next segment is sized. A WAL that stays below it keeps small segments, and opens
+    /// quickly.
     pub growth_threshold_bytes: u64,
-    /// Size of the cache of recent records, which serves replication and apply. Records that are
-    /// not durable yet are kept even above this limit.
+    /// Size of the *tail*, the in-memory cache of recent records, which serves replication and
+    /// apply. Records that are not durable yet are kept even above this limit.
     pub tail_bytes: usize,
     /// No further record is added to a frame beyond this size. It bounds the time that a vote waits
     /// for the write in progress.
@@ -46,9 +47,10 @@ pub struct WalOptions {
     /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a
     /// recycled file are never taken for valid frames.
     pub salt: u64,
-    /// If empty, a corrupted WAL fails to open. Otherwise it opens with the frames before the
-    /// corruption. The listed groups, and all other groups found in the WAL, are then reported as
-    /// damaged. See `repair.rs`.
+    /// Enables repair if not empty; otherwise a corrupted WAL fails to open. Repair keeps the
+    /// frames before the corruption, and reports every group found in the WAL as damaged. The
+    /// groups listed here are reported as damaged even if no trace of them is left. See
+    /// `repair.rs`.
     pub repair_groups: Vec<u32>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -74,8 +76,8 @@ impl WalOptions {
     }
 }
 
-/// Raft's persistent state for one group. `vote` is a node id, or zero if the replica has not voted
-/// in this term.
+/// Raft's persistent state for one group. `vote` is a replica id, or zero if this replica has not
+/// voted in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     pub term: u64,
@@ -140,7 +142,7 @@ pub struct GroupState {
     pub term_runs: Vec<(u64, u64)>,
     /// The size of each retained record, from `compacted_index + 1` to `last_index`.
     pub sizes: Vec<u32>,
-    /// Log time of the last record. Zero if the group never had a record.
+    /// Log time (see `Base::time`) of the last record. Zero if the group never had a record.
     pub last_time: u64,
     /// The first revision that the next record may use. Zero if the group never had a record.
     pub next_revision: u64,
@@ -173,8 +175,8 @@ pub enum TailRead {
     Missing,
 }
 
-/// Consecutive whole records of one group, in a buffer shared with the WAL. Iterate with
-/// `record::records_trusted`.
+/// Consecutive whole records of one group, in a buffer shared with the WAL. Their checksums are
+/// already verified, so `record::records_trusted` can iterate over them.
 #[derive(Clone)]
 pub struct Chunk {
     pub(super) bytes: Arc<Vec<u8>>,
@@ -205,9 +207,11 @@ pub const SYNC_BUCKET_MICROS: [u64; 16] = [
 /// The durable sequence numbers, and the frequently polled fields of `WalStatus`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalProgress {
-    /// See `Wal::durable_seq`.
+    /// All submissions up to this WAL sequence number are durable. `Wal::submit` assigns the
+    /// numbers.
     pub durable_seq: u64,
-    /// See `Wal::durable_votes_seq`.
+    /// Like `durable_seq`, for terms and votes only. It can be higher, because they are written
+    /// first.
     pub durable_votes_seq: u64,
     pub bytes: u64,
     pub queued_bytes: usize,
@@ -218,7 +222,7 @@ pub struct WalProgress {
 /// Sizes and statistics of the WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalStatus {
-    /// Total size on disk, including spare files.
+    /// Total size on disk, including preallocated files.
     pub bytes: u64,
     pub segments: usize,
     pub groups: Vec<GroupStatus>,

@@ -1,9 +1,10 @@
 //! The WAL's single writer, which appends frames to the active segment. `rotate.rs` implements the
 //! switch to a new segment.
 //!
-//! A *frame* is the unit of writing and syncing, and a *segment* is one file of the WAL. Besides
-//! submitted batches, the writer writes checkpoints, rewrites, marks and seals; `FrameKind`
-//! explains each of them.
+//! A *frame* is the unit of writing and syncing, and a *segment* is one file of the WAL. A frame
+//! holds *items* (metadata) and *records* (log entries). Besides submitted batches, the writer
+//! writes *checkpoints* (the state of all groups), *rewrites* (copies of old records), *marks*
+//! (empty frames) and *seals* (the last frame of a segment).
 //!
 //! SAFETY: at most one frame is written but not yet synced.
 //! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
@@ -40,7 +41,7 @@ pub enum StepOutcome {
     Progress,
     /// There is no work.
     Idle,
-    /// A queued write is waiting for a spare segment or for disk space.
+    /// A queued write is waiting for a spare (a preallocated segment file) or for disk space.
     Blocked,
 }
 
@@ -48,6 +49,8 @@ pub enum StepOutcome {
 pub struct ActiveSegment {
     pub segment: Arc<Segment>,
     pub output: SegmentOutput,
+    /// The random value that marks this segment's frames, as opposed to stale ones in a recycled
+    /// file.
     pub salt: u64,
     /// Offset of the next frame.
     pub offset: usize,
@@ -58,7 +61,8 @@ pub struct ActiveSegment {
     pub recovered: bool,
 }
 
-/// Controls when the writer rewrites live records from old segments. See `rewrite.rs`.
+/// Controls when the writer rewrites (copies forward) the still needed records of old segments. See
+/// `rewrite.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RewriteState {
     /// No rewrite is attempted until the next rotation, or until a full disk requires one.
@@ -80,16 +84,17 @@ pub struct Writer {
     /// True if no later frame proves that the last frame is durable. An empty *mark* frame is then
     /// written when the WAL is idle.
     pub needs_mark: bool,
-    /// True if the last step failed from resource exhaustion.
+    /// True if the last step failed from resource exhaustion, such as a full disk.
     pub is_exhausted: bool,
     pub rewrite: RewriteState,
-    /// The value of `State::progress_marker` when a rewrite was last triggered by a full disk.
+    /// The value of `State::progress_marker` when a full disk last triggered a rewrite. Another
+    /// attempt is pointless until that value changes.
     pub last_progress_marker: u64,
 }
 
 impl Writer {
     /// Performs one step. In order of priority, it rewrites old records if that is due, writes
-    /// queued submissions, releases obsolete segments, or writes a mark frame if
+    /// queued submissions, retires obsolete segments, or writes a mark frame if
     /// `idle_timeout_elapsed` is set.
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
@@ -120,8 +125,8 @@ impl Writer {
             if state.failure.is_some() {
                 return Ok(StepOutcome::Idle);
             }
-            // Always leave space for a checkpoint, so that obsolete segments can be released even
-            // on a full disk.
+            // Always leave space for a checkpoint, so that obsolete segments can be retired even on
+            // a full disk.
             let checkpoint_reserve = state.checkpoint_bytes() + FRAME_OVERHEAD_BYTES;
             let available_bytes = self.remaining_bytes().saturating_sub(checkpoint_reserve);
             let reserved_bytes = match state.disk_full && state.spares.is_empty() {
@@ -137,6 +142,7 @@ impl Writer {
             let may_rewrite = self.may_rewrite(&state, &frame);
             (frame, checkpoint_reserve, may_rewrite)
         };
+        // Rewrites alternate with queued submissions, but run back to back if nothing else can run.
         if self.rewrite == RewriteState::Due
             || may_rewrite && self.rewrite == RewriteState::Yielding
         {
@@ -170,8 +176,10 @@ impl Writer {
     }
 
     /// Returns true if the writer has nothing more urgent to do than a rewrite. On a full disk,
-    /// that is the case when no frame fits and no segment can be released. No rotation can trigger
-    /// a rewrite then, so this method makes one due whenever `State::progress_marker` changes.
+    /// that is the case when no frame fits and no segment can be retired.
+    ///
+    /// Also schedules rewrites on a full disk, where no rotation happens to schedule them. One
+    /// becomes due whenever entries were compacted or written since the last attempt.
     fn may_rewrite(&mut self, state: &State, next_frame: &NextFrame) -> bool {
         if !state.disk_full {
             return matches!(next_frame, NextFrame::Idle);
@@ -225,7 +233,7 @@ impl Writer {
         let slices: Vec<&[u8]> = frame
             .record_slices
             .iter()
-            .map(|(bytes, index_range)| &bytes[index_range.clone()])
+            .map(|(bytes, byte_range)| &bytes[byte_range.clone()])
             .collect();
         self.write_frame(
             shared,
@@ -343,8 +351,8 @@ impl Writer {
         header.encode()
     }
 
-    /// Releases obsolete segments by writing a checkpoint to the active segment. Returns false if
-    /// there are none, or if the checkpoint does not fit.
+    /// Writes a checkpoint that makes old segments obsolete, and queues those for recycling or
+    /// deletion. Returns false if there are none, or if the checkpoint does not fit.
     fn release_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (oldest_segment, compaction_points, items) = {
             let state = shared.state.lock();

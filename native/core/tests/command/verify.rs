@@ -60,7 +60,7 @@ fn valid_batches_pass_and_report_their_command_count() {
                 register: false
             })
         );
-        assert_eq!(commands, batch.count());
+        assert_eq!(command_count, batch.count());
     }
     assert_eq!(
         verify_batch(&Batch::register().encode()),

@@ -140,7 +140,10 @@ fn check_recovery(name: &str, observed: &Observed, seed: u64) {
     let handle = open(small_options(name)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
     let identity = handle.identity().unwrap();
     if let Some(directory_id) = observed.directory_id {
-        assert_eq!(identity.directory_id, directory_id, "the directory id changed, seed {seed}");
+        assert_eq!(
+            identity.directory_id, directory_id,
+            "the directory id changed, seed {seed}"
+        );
     }
     assert!(
         !observed.member_known || !identity.uninitialized,

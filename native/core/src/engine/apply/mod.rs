@@ -25,8 +25,8 @@
 //! Why:     only the holder of the write permit advances `applied`, after the store's write has
 //!          succeeded. After a failed write the apply batch stays in the store and the
 //!          request stays in the queue, so the apply thread retries until it succeeds or the engine
-//!          fails. The log is compacted only up to the flushed index, which never exceeds
-//!          `applied`.
+//!          fails. The entries stay in the log meanwhile: it is compacted only up to the index that
+//!          RocksDB has flushed, which never exceeds `applied`.
 //! Assumes: the store writes apply batches in order; `Store::write_all` writes everything that was
 //!          executed before the call.
 //! Tested:  tests/engine/execute.rs.
@@ -54,18 +54,25 @@ const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// `inline_bytes_max`.
 const EXECUTE_INLINE_FACTOR: usize = 8;
 
-/// Executes the group's entries up to index `to` and queues their results. Returns true if this
-/// finished inline, and false if it was queued for the apply thread.
+/// Executes the group's entries up to index `to`, and queues their results in `completions` for the
+/// calling JavaScript thread. Returns true if this finished inline, and false if it was queued for
+/// the apply thread.
 ///
-/// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node (safety rule 4: applied index
-///   <= min(commit index, durable index))
+/// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node. Safety rule 4
+///   (docs/design-safety.md) allows only committed, durable entries to be applied.
 pub(crate) fn execute(
     core: &Core,
     group_id: u32,
     to: u64,
     completions: &Arc<CompletionQueues>,
 ) -> Result<bool, EngineError> {
-    let mut job = new_job(core, group_id, to, true, completions)?;
+    let mut job = new_job(
+        core,
+        group_id,
+        to,
+        /* want_results */ true,
+        completions,
+    )?;
     let done = try_execute_inline(core, &mut job);
     if !done {
         core.apply_queue.push(job);
@@ -78,9 +85,11 @@ pub(crate) fn execute(
 /// are written when the call returns. Otherwise the apply thread writes them, together with the
 /// pending writes of other groups.
 ///
-/// If `is_urgent`, a caller is waiting, so the work is done inline when it is cheap. Non-urgent
-/// work starts at the next `ApplyQueue::wake_thread`, which is called once per event-loop iteration
-/// for all groups, because every wake-up takes CPU time from the busy threads.
+/// A client is waiting for the execution if `want_results`, and for the write if `is_urgent`. A
+/// step with a waiting client runs inline when it is cheap.
+///
+/// Queued work that is not urgent starts at the next `ApplyQueue::wake_thread`. That is called only
+/// once per event-loop iteration for all groups, because waking a thread costs CPU time.
 ///
 /// @throws ERAFT_BAD_REQUEST in the same case as `execute`
 pub(crate) fn apply(
@@ -112,8 +121,9 @@ pub(crate) fn apply(
     Ok(false)
 }
 
-/// Makes all writes that this node has acknowledged visible to reads. Returns true if they are
-/// visible now, and false if the write was queued for the apply thread.
+/// Writes the group's apply batch if it holds entries whose results were already returned, so that
+/// reads see every acknowledged client write. Returns true if reads see them all now, and false if
+/// the RocksDB write was queued for the apply thread.
 ///
 /// This gives read-your-writes consistency to reads that do not wait for a specific index.
 pub(crate) fn expose_acknowledged_writes(
@@ -161,7 +171,11 @@ fn try_execute_inline(core: &Core, job: &mut ExecuteJob) -> bool {
     if job.to <= job.group.executed.load(Ordering::Acquire) {
         return true;
     }
-    fits_inline(core, job) && matches!(execute_step(core, job, true), Ok(StepOutcome::Done))
+    fits_inline(core, job)
+        && matches!(
+            execute_step(core, job, /* memory_only */ true),
+            Ok(StepOutcome::Done)
+        )
 }
 
 /// Returns true if the job's remaining entries are in memory and within the inline limit, and there
@@ -173,6 +187,7 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
     }
     let from = job.group.executed.load(Ordering::Acquire) + 1;
     let bytes_max = core.options.inline_bytes_max * EXECUTE_INLINE_FACTOR;
+    // The WAL's tail is its in-memory copy of the newest entries.
     let Some((chunks, last)) = core.wal.tail_chunks(group, from, job.to, bytes_max) else {
         return false;
     };
@@ -180,10 +195,11 @@ fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
     bytes <= bytes_max && last == job.to
 }
 
-/// Returns the group that must be written before execution continues, if the unwritten apply
-/// batches have reached `UNWRITTEN_BYTES_MAX`.
+/// Returns the group with the largest apply batch if the unwritten batches have reached
+/// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
 fn group_to_write_first(core: &Core) -> Option<u32> {
     let suspended = core.apply_queue.suspended();
+    // The store calls an apply batch *open* while it still accepts entries.
     let is_full = core.store.open_batch_bytes_excluding(&suspended) >= UNWRITTEN_BYTES_MAX;
     is_full
         .then(|| core.store.largest_group_excluding(&suspended))
@@ -206,5 +222,10 @@ fn try_write_inline(core: &Core, group: &Arc<Group>) -> bool {
         return false;
     };
     core.store.open_batch_bytes(group.id) <= core.options.inline_bytes_max
-        && write_all(core, std::slice::from_ref(group), true).is_ok()
+        && write_all(
+            core,
+            std::slice::from_ref(group),
+            /* memory_only */ true,
+        )
+        .is_ok()
 }

@@ -2,7 +2,11 @@
 //!
 //! Applying has two steps: log entries are *executed* in memory, and the resulting *apply batch* is
 //! later *written* to RocksDB. A caller may also run either step *inline*, on its own thread, if it
-//! obtains the permit.
+//! obtains the permit. The callers are JavaScript threads. Each has its own `CompletionQueues`,
+//! through which it receives results and notifications.
+//!
+//! While a group's batch is being written, or after that write has failed, RocksDB is stale for the
+//! group. The store then executes only entries that need no read from RocksDB, and refuses others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +17,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::engine::completions::CompletionQueues;
 use crate::engine::core::Group;
 
-/// Maximum number of execute jobs that may run ahead of a pending write in order to share it.
+/// Maximum number of execute jobs for which a pending write is postponed, so that one RocksDB write
+/// covers them all.
 const JOBS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -35,8 +40,8 @@ struct State {
     /// next write run immediately.
     jobs_since_write: usize,
     writing: Vec<u32>,
-    /// True from a wake-up of the apply thread until it has drained the queue. While false, queued
-    /// work waits for the next `wake_thread`.
+    /// True from `wake_thread` until the queue is empty. Only during that time does releasing a
+    /// permit wake the apply thread, so that inline work alone causes no wake-ups.
     is_awake: bool,
     /// Groups whose work is suspended until `resume`, during a snapshot install or a replica
     /// removal.
@@ -48,9 +53,11 @@ pub(super) struct ExecuteJob {
     pub group: Arc<Group>,
     pub to: u64,
     pub completions: Arc<CompletionQueues>,
+    /// Whether to queue the commands' results in `completions`.
     pub want_results: bool,
     /// Whether to write the entries after executing them.
     pub write_after: bool,
+    /// The number of consecutive transient failures so far.
     pub attempts: u32,
 }
 
@@ -58,6 +65,7 @@ pub(super) struct ExecuteJob {
 pub(super) struct PendingWrite {
     pub group: Arc<Group>,
     pub completions: Arc<CompletionQueues>,
+    /// The number of consecutive transient failures so far.
     pub attempts: u32,
 }
 
@@ -97,6 +105,7 @@ impl ApplyQueue {
         state.pending_writes.clear();
     }
 
+    /// Queues a job, or merges it into the last queued job of its group.
     pub(super) fn push(&self, job: ExecuteJob) {
         let mut state = self.state.lock();
         let mut others = state.jobs.iter_mut().rev();
@@ -136,9 +145,8 @@ impl ApplyQueue {
         self.wake_thread();
     }
 
-    /// Requeues writes that have failed `attempts` times, ahead of all other work. No execute job
-    /// may run first: until the write succeeds, the store cannot execute entries that need to read
-    /// from RocksDB.
+    /// Requeues writes that have failed `attempts` times. They go ahead of all execute jobs,
+    /// because RocksDB stays stale until they succeed.
     pub(super) fn push_failed_writes(&self, failed: Vec<PendingWrite>, attempts: u32) {
         let state = &mut *self.state.lock();
         for write in failed.into_iter().rev() {
@@ -150,7 +158,8 @@ impl ApplyQueue {
     }
 
     /// Returns a permit to execute inline, unless the group is executing, queued or suspended. A
-    /// write may run concurrently.
+    /// running write does not prevent this: if the store refuses an entry because RocksDB is stale,
+    /// the caller queues the job.
     pub(super) fn try_execute_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
         let queued = state.jobs.iter().any(|job| job.group.id == group);
@@ -170,9 +179,9 @@ impl ApplyQueue {
         idle.then(|| self.grant_write(state, vec![group]))
     }
 
-    /// Takes the oldest runnable work together with its permit. Writes have priority, because they
-    /// were requested earlier and they free memory. The exception is a job that will also need a
-    /// write: it runs first, so that one write covers both.
+    /// Takes the next runnable work together with its permit. Pending writes go before jobs,
+    /// because writes free memory. The exception is a job that will also need a write: it runs
+    /// first, so that one write covers both.
     pub(super) fn take_work(&self) -> Option<Work<'_>> {
         let state = &mut *self.state.lock();
         if !state.has_work() {
@@ -315,8 +324,8 @@ impl State {
         })
     }
 
-    /// Returns true if the apply thread can make progress. It waits during an inline write, when
-    /// the store cannot execute entries that need to read from RocksDB.
+    /// Returns true if the apply thread can make progress. It cannot during an inline write, which
+    /// excludes other writes and leaves RocksDB stale for execute jobs.
     fn has_work(&self) -> bool {
         !self.is_writing()
             && self

@@ -33,7 +33,7 @@ pub(super) enum StepOutcome {
 }
 
 /// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
-/// command's result (safety rule 6).
+/// command's result, which must be equal on all replicas (safety rule 6, docs/design-safety.md).
 pub(super) enum ApplyError {
     /// The store cannot do the work now without blocking.
     Busy,
@@ -63,9 +63,11 @@ pub(super) fn execute_step(
             // Queue the results first, so that a thread that sees the new index also finds them.
             job.completions.push_results(group.id, results);
             group.executed.store(executed.index, Ordering::Release);
+            // Once their results are queued, these entries count as acknowledged to clients.
             if job.want_results {
                 group.acknowledged.store(executed.index, Ordering::Release);
             }
+            // Counts the bytes towards the next memtable flush.
             core.maintenance.on_executed(core, bytes);
             // Write a shard split immediately. Until it is written, the group that was split cannot
             // execute further entries, and the new group cannot serve requests.
@@ -96,14 +98,18 @@ pub(super) fn write_all(
     catch_panic(|| core.store.write_all(&ids, memory_only))
         .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
         .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
+    // Scans slow down while many deletions are in the memtables.
     if core.store.has_many_deletions() {
         core.maintenance.request_flush();
     }
     core.set_store_full(false);
     core.maintenance.on_store_write(core);
+    // Start the logs of the groups that this write split off, before their parents' indexes
+    // advance.
     split::publish_children(core).map_err(ApplyError::Fatal)?;
     for group in groups {
         let applied = core.store.applied(group.id);
+        // The revision numbers the group's commands, like etcd's.
         group.revision.store(applied.revision, Ordering::Release);
         group.applied.store(applied.index, Ordering::Release);
     }
@@ -113,7 +119,8 @@ pub(super) fn write_all(
 }
 
 /// Returns `RetryLater` if the failure is retryable, and otherwise the error that fails the engine.
-/// Counts transient errors in `attempts`; at `ATTEMPTS_MAX`, `fatal_error` builds the error.
+/// Counts transient errors in `attempts`. Once that count reaches `ATTEMPTS_MAX`, calls
+/// `fatal_error` with the last error's text.
 pub(super) fn retry_or_fail(
     core: &Core,
     failure: ApplyError,
@@ -150,10 +157,12 @@ fn read_and_execute(
     let group = job.group.id;
     let mode = ApplyMode {
         wants_results: job.want_results,
-        no_slowdown: memory_only,
+        no_slowdown: memory_only, // fail with `Busy` instead of blocking
     };
     if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
+        // A record is one encoded log entry. `records_trusted` skips the already verified
+        // checksums.
         let mut records = chunks
             .iter()
             .flat_map(|chunk| record::records_trusted(chunk))

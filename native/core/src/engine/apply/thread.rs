@@ -1,5 +1,6 @@
 //! The apply thread. It takes work from the apply queue: jobs that *execute* log entries in memory,
-//! and *writes* of their effects to RocksDB.
+//! and *writes* of their effects to RocksDB. The `completions` of a job or write deliver command
+//! results and wake-ups to the JavaScript thread that requested it.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) fn run(core: &Core) {
     let mut backoff = BACKOFF_MIN;
     while !core.stopped() {
-        match run_once(core, true) {
+        match run_once(core, /* may_wait */ true) {
             Some(true) => backoff = BACKOFF_MIN,
             Some(false) => {
                 core.apply_queue.back_off(backoff, || core.stopped());
@@ -29,10 +30,10 @@ pub(crate) fn run(core: &Core) {
 /// Runs one unit of work in stepped mode (the simulator's mode, without threads). Returns false if
 /// there is no work or it cannot make progress.
 pub(crate) fn step(core: &Core) -> bool {
-    run_once(core, false) == Some(true)
+    run_once(core, /* may_wait */ false) == Some(true)
 }
 
-/// Runs one unit of the oldest work and requeues the remainder. Returns `None` if there is no work,
+/// Runs one unit of queued work and requeues the remainder. Returns `None` if there is no work,
 /// `Some(true)` after progress, and `Some(false)` if the work must be retried later. With
 /// `may_wait`, blocks while the results queue is full.
 fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
@@ -45,7 +46,7 @@ fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
 /// Writes the groups in one RocksDB write. Returns false if the write failed.
 fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
     let groups: Vec<_> = pending.iter().map(|write| write.group.clone()).collect();
-    let Err(failure) = write_all(core, &groups, false) else {
+    let Err(failure) = write_all(core, &groups, /* memory_only */ false) else {
         pending.iter().for_each(|write| write.completions.wake());
         return true;
     };
@@ -74,6 +75,7 @@ fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
         core.apply_queue.push_remainder(job);
         return false;
     }
+    // If unwritten effects take too much memory, first write those of the group that has the most.
     if let Some(group) = group_to_write_first(core) {
         let group = core.group(group);
         core.apply_queue
@@ -81,7 +83,7 @@ fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
         core.apply_queue.push_remainder(job);
         return true;
     }
-    match execute_step(core, &mut job, false) {
+    match execute_step(core, &mut job, /* memory_only */ false) {
         Ok(StepOutcome::Done) => {
             if job.write_after {
                 core.apply_queue.push_write(job.pending_write());

@@ -16,7 +16,7 @@ use crate::wal::{Batch, DurableGroup, HardState, WalError};
 
 impl EngineHandle {
     /// Queues hard states followed by records as one WAL submission, and returns its WAL sequence
-    /// number. Call `write` to start the write.
+    /// number. Call `start_wal_write` afterwards.
     ///
     /// @throws ERAFT_OVERLOADED if there are records and more than `queue_bytes_max` bytes are not
     ///   yet durable; ERAFT_BAD_REQUEST if `records` is malformed
@@ -34,6 +34,7 @@ impl EngineHandle {
                 ));
             }
             let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
+            // The checksums were computed or verified earlier, so `records_trusted` skips them.
             for record_view in record::records_trusted(records) {
                 let header = record_view
                     .map_err(|e| EngineError::bad_request(e.to_string()))?
@@ -51,7 +52,8 @@ impl EngineHandle {
             let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(core, &e))?;
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
-                group.durable_index(progress.durable_seq); // prunes completed submissions
+                // Called only for its side effect: it forgets the submissions that are now durable.
+                group.durable_index(progress.durable_seq);
             }
             Ok(wal_seq)
         })
@@ -132,8 +134,9 @@ impl EngineHandle {
         })
     }
 
-    /// Allows log compaction up to `index`. It runs in the background and never passes the store's
-    /// flushed index (safety rule 5).
+    /// Allows log compaction up to `index`. Compaction runs in the background, and keeps the
+    /// entries whose effects the store has not flushed to disk (safety rule 5,
+    /// docs/design-safety.md).
     pub fn truncate(&self, group: u32, index: u64) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.group(group)
@@ -161,6 +164,7 @@ impl EngineHandle {
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
     pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
+            // Clear both possible marks: a suspected rollback, and then corruption in the WAL.
             core.mark_repaired(group)?;
             core.wal.set_repaired(group).map_err(|error| {
                 let is_resource_exhausted = error.is_resource_exhausted();

@@ -24,6 +24,7 @@ use crate::wal::WalStatus;
 pub struct EngineHandle {
     engine: Arc<Engine>,
     completions: Arc<CompletionQueues>,
+    /// A reusable buffer in which synchronous reads build their output.
     scratch: Mutex<Vec<u8>>,
     attached: AtomicBool,
 }
@@ -52,6 +53,7 @@ pub struct Progress {
     /// The number of completed store writes and snapshot installs. When it changes, an applied
     /// index may have advanced.
     pub apply_count: u64,
+    /// The number of completed memtable flushes.
     pub flush_count: u64,
     /// The number of groups that splits have created since the engine was opened.
     pub split_count: u64,
@@ -61,12 +63,15 @@ pub struct Progress {
 pub struct Stats {
     pub log: WalStatus,
     pub store: StoreStatus,
+    /// The number of memtable flushes that failed because the disk was full.
     pub flush_disk_full_count: u64,
 }
 
 impl EngineHandle {
+    /// Attaches a handle to `engine`. `notify` is called when there is something to `poll`.
     pub fn new(engine: Arc<Engine>, notify: Option<Notify>) -> Result<EngineHandle, EngineError> {
         let completions = engine.with_core(|core| {
+            // In stepped mode (see `step`) the simulator polls, and needs no notifications.
             let notify = notify.filter(|_| !core.options.stepped);
             let (results_max, responses_max) = (
                 core.options.results_bytes_max,
@@ -95,10 +100,11 @@ impl EngineHandle {
         if self.attached.swap(false, Ordering::SeqCst) {
             self.completions.detach();
             if self.engine.handle_count.fetch_sub(1, Ordering::SeqCst) == 1 {
-                self.engine.close(false);
+                self.engine.close(/* flush */ false);
                 return;
             }
             let result = self.engine.with_core(|core| {
+                // Close the backup streams that this handle was reading.
                 core.snapshots.close_abandoned_streams();
                 Ok(())
             });
@@ -106,6 +112,8 @@ impl EngineHandle {
         }
     }
 
+    /// Runs `work` on the engine's shared state. Fails if this handle is detached or the engine is
+    /// closed.
     pub(super) fn with_core<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
@@ -142,8 +150,8 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.options.random_id()))
     }
 
-    /// Durably clears the `uninitialized` flag. Call it before the node first votes or acknowledges
-    /// an entry.
+    /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
+    /// acknowledged an entry. Call it before the node first does so.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL; the flag then stays set
     pub fn mark_initialized(&self) -> Result<(), EngineError> {
@@ -162,8 +170,8 @@ impl EngineHandle {
         })
     }
 
-    /// Enables the next `Notify` callback, and returns the engine's progress. A closed engine
-    /// reports the failure ERAFT_CLOSED.
+    /// Returns the engine's progress, and re-arms `notify`, which is called at most once between
+    /// two polls. A closed engine reports the failure ERAFT_CLOSED.
     pub fn poll(&self) -> Progress {
         self.completions.arm();
         let progress = self.with_core(|core| {
@@ -172,6 +180,7 @@ impl EngineHandle {
                 durable_seq: wal_progress.durable_seq,
                 durable_hard_state_seq: wal_progress.durable_votes_seq,
                 failure_code: core.failure().map_or(0, |error| error.code.wire_code()),
+                // The reserve is a ballast file that is deleted when the disk is full.
                 disk_full: wal_progress.disk_full
                     || core.store_full.load(Ordering::Relaxed)
                     || core.is_reserve_below_target.load(Ordering::Relaxed),
@@ -231,8 +240,8 @@ impl EngineHandle {
         })
     }
 
-    /// Sets the simulated clock in stepped mode. It drives read snapshot expiry and sync latency
-    /// measurement.
+    /// Sets the simulated clock in stepped mode. The clock measures sync latency, and expires the
+    /// RocksDB snapshots that scans have pinned.
     pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.clock.set_ms(ms);

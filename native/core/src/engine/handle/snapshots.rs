@@ -91,8 +91,9 @@ impl EngineHandle {
         })
     }
 
-    /// Starts or resumes receiving a snapshot. The response is the number of the next part to send,
-    /// as a u32. It equals the part count once the snapshot is complete.
+    /// Starts or resumes receiving the snapshot that the sender has described in `announcement`.
+    /// The response is the number of the next part to send, as a u32. It equals the part count once
+    /// the snapshot is complete.
     pub fn receive_snapshot(
         &self,
         group: u32,
@@ -131,9 +132,10 @@ impl EngineHandle {
         self.submit_snapshot_request(request, tag)
     }
 
-    /// Replaces the group's state and log with a received snapshot. `conf` is an index and a
-    /// ConfState to record instead of the snapshot's own. The empty response arrives when the
-    /// install is durable; the caller must not append or apply until then.
+    /// Replaces the group's state and log with a received snapshot. `conf`, if given, is a log
+    /// index and an encoded Raft configuration that replace those in the snapshot. The empty
+    /// response arrives when the install is durable; the caller must not append or apply until
+    /// then.
     pub fn install_snapshot(
         &self,
         group: u32,
@@ -151,10 +153,10 @@ impl EngineHandle {
         self.submit_snapshot_request(request, tag)
     }
 
-    /// Permanently removes this node's replica of the group, and records a tombstone so that no
-    /// replica with an id up to `replica_id` is created again. The empty response arrives when the
-    /// removal is durable; the rows are deleted later. The caller must not use the group until the
-    /// response arrives.
+    /// Permanently removes this node's replica of the group. A group's replica ids only grow, so a
+    /// tombstone for all ids up to `replica_id` keeps the replica from being created again. The
+    /// empty response arrives when the removal is durable; the rows are deleted later. The caller
+    /// must not use the group until the response arrives.
     pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
         self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
     }
@@ -171,7 +173,8 @@ impl EngineHandle {
     }
 }
 
-/// Estimates the size of the response to `read_snapshot`.
+/// Estimates the size of the response to `read_snapshot_part`, for reserving space in the response
+/// queue.
 fn average_part_bytes(core: &Core, id: &SnapshotId) -> usize {
     let catalog = core.snapshots.catalog.lock();
     catalog.find(id).map_or(0, |reader| {

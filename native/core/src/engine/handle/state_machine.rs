@@ -1,8 +1,9 @@
 //! The state machine methods of `EngineHandle`: apply, command results and reads.
 //!
-//! Entries are first *executed* in memory, which produces their results, and later *applied*:
-//! written to RocksDB, where reads see them. An asynchronous request takes a `tag`, which its
-//! response repeats. A *read snapshot* is a pinned RocksDB snapshot.
+//! Entries are first *executed* in memory, which produces their *results*, and later *applied*:
+//! written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
+//! possibly before reads see it. An asynchronous request takes a `tag`, which its *response*
+//! repeats. A *read snapshot* is a pinned RocksDB snapshot.
 
 use std::sync::atomic::Ordering;
 
@@ -42,7 +43,14 @@ impl EngineHandle {
     /// Applies urgently, because a caller is waiting. See `apply::apply`.
     pub fn apply(&self, group: u32, to: u64, want_results: bool) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| {
-            apply::apply(core, group, to, want_results, true, &self.completions)
+            apply::apply(
+                core,
+                group,
+                to,
+                want_results,
+                /* is_urgent */ true,
+                &self.completions,
+            )
         })
     }
 
@@ -62,14 +70,23 @@ impl EngineHandle {
         want_results: bool,
     ) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| {
-            apply::apply(core, group, to, want_results, false, &self.completions)
+            apply::apply(
+                core,
+                group,
+                to,
+                want_results,
+                /* is_urgent */ false,
+                &self.completions,
+            )
         })
     }
 
+    /// Moves queued results into `out`. Returns the bytes written, or -n if `out` needs n bytes.
     pub fn take_results(&self, out: &mut [u8]) -> i64 {
         self.completions.take_results(out)
     }
 
+    /// Like `take_results`, for responses.
     pub fn take_responses(&self, out: &mut [u8]) -> i64 {
         self.completions.take_responses(out)
     }
@@ -87,6 +104,7 @@ impl EngineHandle {
     ) -> Result<ReadOutcome, EngineError> {
         self.with_healthy_core(|core| {
             apply::expose_acknowledged_writes(core, group, &self.completions);
+            // `None` if the group has no state on this node.
             let snapshot = core.store.read_snapshot(group);
             let mut scratch = self.scratch.lock();
             scratch.clear();
@@ -96,7 +114,8 @@ impl EngineHandle {
             for frame in Frames(frames) {
                 let start = scratch.len();
                 // Stop early if the next response probably does not fit, judging by the largest so
-                // far, or if half of the budget is spent. Otherwise the batch would be read twice.
+                // far, or if half of the budget is spent. A batch that is started and then does not
+                // fit would have to be read again.
                 if start > 0
                     && (start + largest_response > out.len()
                         || read_budget < INLINE_READ_BYTES_MAX / 2)
@@ -141,7 +160,7 @@ impl EngineHandle {
                 match batch {
                     Err(error) => self
                         .completions
-                        .push_response(Response::from_error(tag, &error), None),
+                        .push_response(Response::from_error(tag, &error), /* reserved */ None),
                     Ok((snapshot, batch)) => core.read_queue.submit(
                         ReadRequest::Read {
                             snapshot,
@@ -172,19 +191,21 @@ impl EngineHandle {
         })
     }
 
-    /// Requests one page of the group's change log. The page arrives as a response with `tag`.
+    /// Requests one page of the group's change log, the recent writes from which watches are
+    /// served. The page arrives as a response with `tag`.
     pub fn changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
         let request = request.to_vec();
         self.submit_read(ReadRequest::Changes { group, request }, tag)
     }
 
-    /// Requests a `CommandBatch` that deletes expired keys. It arrives as a response with `tag`.
+    /// Searches for expired keys. A `CommandBatch` that deletes some of them arrives as a response
+    /// with `tag`.
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
         self.submit_read(ReadRequest::Expired { group }, tag)
     }
 
-    /// Scans about `bytes` of keys and values, starting at `start_key`. The size of the live data
-    /// and the last key scanned arrive as a response with `tag`.
+    /// Scans about `bytes` of the current keys and values, starting at `start_key`. The response
+    /// with `tag` holds the bytes seen, as a u32, and then the last key scanned.
     pub fn measure_size(
         &self,
         group: u32,
@@ -210,8 +231,8 @@ impl EngineHandle {
         })
     }
 
-    /// Returns the applied locks of the cross-shard transactions in which the group is a
-    /// participant or the coordinator.
+    /// Returns the locks in the group's applied state. Each belongs to a two-phase commit across
+    /// shards, in which the group is a participant or the coordinator.
     pub fn transaction_locks(&self, group: u32) -> Result<Vec<TxnLockInfo>, EngineError> {
         self.with_core(|core| Ok(core.store.txn_locks(group)))
     }
@@ -250,9 +271,10 @@ impl EngineHandle {
         })
     }
 
-    /// Reads a value from memory only, into `out`. Returns the value's length, or:
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
+    /// the value's length, or:
     /// - -1 if the key does not exist;
-    /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
+    /// - -2 if the read would need the disk, or acknowledged writes are not applied yet;
     /// - -3 - n if `out` needs n bytes.
     pub fn get_cached(&self, group: u32, key: &[u8], out: &mut [u8]) -> Result<i64, EngineError> {
         self.with_healthy_core(|core| {
@@ -288,12 +310,12 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.group(group).applied.load(Ordering::Acquire)))
     }
 
-    /// Returns the last applied revision.
+    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
     pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
         self.with_core(|core| Ok(core.group(group).revision.load(Ordering::Acquire)))
     }
 
-    /// Returns the applied cluster id. All zeros if the cluster has no id yet.
+    /// Returns the cluster id in the group's applied state. All zeros if the cluster has no id yet.
     pub fn cluster_id(&self, group: u32) -> Result<[u8; 16], EngineError> {
         self.with_core(|core| Ok(core.store.applied(group).cluster_id))
     }

@@ -14,6 +14,7 @@ pub(in crate::engine) fn find_backup_defect(shards: &[Reader]) -> Option<BackupD
     let mut expected_start = Some(&[][..]); // `None` once the end of the key space is covered
     let is_meta_snapshot =
         |reader: &Reader| reader.header().system && reader.header().group == META_GROUP;
+    // Skip a leading snapshot of system keys, which covers no client keys.
     let shards = match shards {
         [first, rest @ ..] if is_meta_snapshot(first) && !rest.is_empty() => rest,
         all => all,
@@ -37,6 +38,7 @@ pub(in crate::engine) fn find_backup_defect(shards: &[Reader]) -> Option<BackupD
                 });
             }
         }
+        // An empty `end` means that the range is unbounded.
         expected_start = Some(&header.end[..]).filter(|end| !end.is_empty());
     }
     expected_start.map(|from| BackupDefect::MissingKeys {

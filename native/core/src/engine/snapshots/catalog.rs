@@ -30,16 +30,20 @@ pub struct SnapshotInfo {
     pub part_count: u32,
     /// The size of the file.
     pub bytes: u64,
-    /// The replicated clock (log time) at the last entry included, in milliseconds.
+    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
+    /// leader stores in each entry.
     pub time: u64,
+    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: u64,
+    /// The log index of `conf`, the group's encoded Raft configuration.
     pub conf_index: u64,
     pub conf: Vec<u8>,
     pub key_range: KeyRange,
 }
 
-/// The complete snapshots, and the files waiting to be deleted. No disk I/O happens while its lock
-/// is held.
+/// The complete snapshots, and the files waiting to be deleted. To *drop* a snapshot is to remove
+/// it from the catalog and queue its file for deletion. The catalog is shared under a mutex, so
+/// only `load` does disk I/O.
 #[derive(Default)]
 pub(crate) struct Catalog {
     /// Oldest first. A group's last entry is the snapshot that is sent to followers.
@@ -101,8 +105,8 @@ impl Catalog {
 
     /// Adds a complete snapshot. The group's older snapshots are dropped once they have no holds.
     pub fn add(&mut self, reader: Reader) {
-        // A file with the same name has just been replaced on disk. Keep its entry only while it is
-        // held: its reader still has the old file open.
+        // If the new file has replaced one with the same name, forget the old file's entry. A held
+        // entry stays, and remains readable through its open file.
         self.entries
             .retain(|entry| entry.reader.path() != reader.path() || entry.hold_count > 0);
         let reader = Arc::new(reader);
@@ -169,9 +173,9 @@ impl Catalog {
         self.entries.len() < count_before
     }
 
-    /// Drops the snapshots that have been unused for `IDLE_MS` and are covered by the store's
-    /// `flushed` index. This is needed for idle groups, whose logs are never compacted past their
-    /// snapshot. Returns true if any were dropped.
+    /// Drops the snapshots that have been unused for `IDLE_MS` and are not ahead of the store's
+    /// `flushed` index. Without this, an idle group would keep its snapshot forever, because
+    /// `drop_compacted` needs the log to move on. Returns true if any were dropped.
     pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
         let count_before = self.entries.len();
         for position in (0..count_before).rev() {
@@ -195,8 +199,9 @@ impl Catalog {
         }
     }
 
-    /// Takes the files to delete. Only the snapshot thread may delete them, so that a new snapshot
-    /// cannot reuse a name before the deletion.
+    /// Takes the files to delete, except those whose name a newer snapshot has reused. Only the
+    /// snapshot thread may call this: it also writes all snapshot files, so no name can be reused
+    /// between this call and the deletion.
     pub fn take_pending_deletes(&mut self) -> Vec<PathBuf> {
         let mut pending_deletes = std::mem::take(&mut self.pending_deletes);
         pending_deletes.retain(|path| self.entries.iter().all(|entry| entry.reader.path() != path));

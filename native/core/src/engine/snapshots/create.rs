@@ -26,8 +26,8 @@ pub(super) struct CreateTask {
     header: Header,
 }
 
-/// No snapshot is started while this many tasks run, because each one pins overwritten data on
-/// disk.
+/// No snapshot is started while the snapshot thread has this many tasks. Each export keeps RocksDB
+/// from discarding overwritten data.
 const CONCURRENT_TASKS_MAX: usize = 4;
 
 impl CreateTask {
@@ -48,6 +48,8 @@ enum Plan {
     UpToDate,
 }
 
+/// Queues a task that creates the group's snapshot, or responds at once if none is needed or none
+/// can be started.
 pub(super) fn begin(core: &Core, worker: &mut Worker, group: u32, responder: Responder) {
     if worker.task_of(group).is_some() {
         return responder.respond(Err(&busy_error(
@@ -128,9 +130,12 @@ pub(super) fn export(core: &Core, group: u32) -> Result<Export, EngineError> {
 
 /// Builds the header for `export`. `sequence` is the number of snapshots started earlier.
 pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u64) -> Header {
+    // Besides index and term, this has the entry's replicated timestamp and the revision, a
+    // per-group command counter.
     let applied = export.applied();
     let identity = *core.identity.lock();
     let (conf_index, conf) = core.group(group).conf_at(applied.index).unwrap_or_default();
+    // `system` is true if the range holds cluster metadata instead of client keys.
     let KeyRange { start, end, system } = export.key_range().clone();
     Header {
         bootstrap_id: identity.bootstrap_id,
@@ -150,8 +155,9 @@ pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u
     }
 }
 
-/// Generates an id that differs for each start, node and snapshot. `directory_id` is the data directory's
-/// id, and `mix` is a multiplicative hash.
+/// Generates an id that differs for each start, node and snapshot. `directory_id` is the data
+/// directory's id, and `mix` is a multiplicative hash. `entropy_u64(n)` reads at offset n of the
+/// random bytes that were drawn at this start.
 fn generate_id(core: &Core, directory_id: u64, index: u64, sequence: u64) -> SnapshotId {
     let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
     let first = core.options.entropy_u64(8) ^ mix(directory_id ^ mix(index));
@@ -162,9 +168,10 @@ fn generate_id(core: &Core, directory_id: u64, index: u64, sequence: u64) -> Sna
     id
 }
 
-/// Returns true if this was the last chunk.
+/// Writes one chunk of rows. Returns true if it was the last one.
 fn write_next_chunk(task: &mut CreateTask) -> Result<bool, EngineError> {
     let writer = &mut task.writer;
+    // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next call.
     let is_done = task
         .export
         .visit_rows(&mut |key, value| writer.add_row(key, value))
@@ -185,6 +192,8 @@ fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
     let finished = writer.finish(fs).and_then(|_| Reader::open(fs, &path));
     match finished {
         Ok(reader) => {
+            // Adding the snapshot drops the group's older ones from the catalog, unless they are in
+            // use.
             core.snapshots.catalog.lock().add(reader);
             delete_dropped_files(core);
             Ok(())

@@ -43,8 +43,10 @@ use crate::store::{LogBase, StagedState, Store, StoreError};
 
 pub(super) struct InstallTask {
     group: u32,
+    /// The snapshot's last entry and configuration, from which the log will restart.
     base: LogBase,
     reader: Reader,
+    /// The new keyspace, which is invisible until `Stage::Activate`.
     staged: StagedState,
     stage: Stage,
 }
@@ -52,7 +54,7 @@ pub(super) struct InstallTask {
 /// The next step of an install, in order.
 enum Stage {
     /// Reads, verifies and writes one part at a time. `has_pending_part` is true if a part has been
-    /// read but its rows are not yet written.
+    /// read but its rows are not yet written, and `is_last` if that part is the trailer.
     LoadRows {
         has_pending_part: bool,
         is_last: bool,
@@ -72,6 +74,8 @@ impl InstallTask {
     }
 }
 
+/// Queues the install of the received snapshot `key`, which is (group, index, term). `conf`, if
+/// given, is a log index and an encoded Raft configuration that replace those in the snapshot.
 pub(super) fn begin(
     core: &Core,
     worker: &mut Worker,
@@ -121,7 +125,8 @@ fn prepare(
         Reader::open(&*core.fs, &path).map_err(|error| handle_read_error(core, key, &error))?;
     let header = reader.header();
     let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
-    if conf.1.len() > CONF_BYTES_MAX || conf.0 > index {
+    let (conf_index, conf_bytes) = &conf;
+    if conf_bytes.len() > CONF_BYTES_MAX || *conf_index > index {
         return Err(EngineError::bad_request(
             "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
         ));
@@ -178,6 +183,8 @@ fn check_header(
             ),
         ));
     }
+    // The bootstrap id, a hash of the cluster's name and initial members, is equal on all its
+    // nodes.
     if header.bootstrap_id != identity.bootstrap_id {
         return Err(EngineError::new(
             ErrorCode::DataMismatch,
@@ -240,6 +247,7 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
                     })?;
                 *has_pending_part = true;
             }
+            // `flatten` would skip a truncated row, but verification has ruled that out.
             let added = core.store.add_rows(staged, &mut reader.rows().flatten());
             if let Err(error) = added {
                 return retry_if_disk_full(core, &error);
@@ -273,6 +281,8 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             if let Err(error) = activated {
                 return retry_if_disk_full(core, &error);
             }
+            // Any store write may also complete a pending shard split. Start the logs of such new
+            // groups.
             split::publish_children(core)?;
             Stage::RebaseLog
         }
@@ -287,7 +297,9 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
                 core.check_healthy()?;
                 return Ok(Some(StepOutcome::RetryLater));
             }
-            let _ = core.store.delete_log_base(group); // startup ignores a stale base
+            // If this fails, startup finds the saved base and sees that the log has already been
+            // rebased.
+            let _ = core.store.delete_log_base(group);
             complete(core, group, base, reader.header());
             return Ok(None);
         }
@@ -305,7 +317,7 @@ fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutc
     Ok(Some(StepOutcome::RetryLater))
 }
 
-/// Publishes the installed state and resumes apply.
+/// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
 fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
     let log = core.wal.group(group);
     core.group(group).reset_to_snapshot(
@@ -316,6 +328,7 @@ fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
     core.set_store_full(false);
     core.apply_queue.resume(group);
     core.maintenance.request_compaction(group);
+    // Tells pollers that an applied index has changed.
     core.maintenance.apply_count.fetch_add(1, Ordering::Relaxed);
 }
 

@@ -1,6 +1,6 @@
-//! Restarts a group's log after a snapshot install or a split. The *log base* is the entry after
-//! which the log starts. The store saves it together with the new state, so that after a crash the
-//! log can still be restarted at startup.
+//! Restarts a group's log after a snapshot install or a shard split. The *log base* is the entry
+//! after which the log starts. The store (RocksDB) saves the base together with the group's new
+//! state, so that after a crash the log can still be restarted at startup.
 
 use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -8,7 +8,8 @@ use crate::snapshot::Header;
 use crate::store::{AppliedPosition, KeyRange, LogBase, Store};
 use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
 
-/// Restarts the group's log after `base`. Returns the WAL sequence number.
+/// Restarts the group's log after `base`. Returns the WAL sequence number, by which the WAL reports
+/// when that is durable.
 pub(in crate::engine) fn submit_log_base(
     wal: &Wal,
     group: u32,
@@ -25,10 +26,11 @@ pub(in crate::engine) fn submit_log_base(
     )
 }
 
-/// Applies the log bases that a crash left pending in the store. Returns true if the WAL changed
-/// and must be reopened. `wait_durable` blocks until a submission is durable.
+/// Restarts the logs whose bases a crash left pending in the store. Returns true if the WAL
+/// changed, in which case `logs`, the state that was read from it, is outdated and the caller must
+/// reopen it. `wait_durable` blocks until a WAL write is durable.
 ///
-/// A saved base is stale if the store has applied entries after it, because the log has then
+/// A saved base is skipped if the store has applied entries after it, because the log has then
 /// already been restarted.
 ///
 /// @throws ERAFT_DATA_DAMAGED, and the errors of `wait_durable`
@@ -49,11 +51,12 @@ pub(in crate::engine) fn apply_pending_log_bases(
         let is_behind = log.is_none_or(|log| log.compacted_index < base.index);
         if is_behind && store.applied(group).index <= base.index {
             wait_durable(submit_log_base(wal, group, &base))?;
-            // A restored node has no term yet, and its term must not be lower than that of its log.
+            // A replica's term must not be lower than its log's last term. A node that was restored
+            // from a backup has no term yet.
             if log.is_none_or(|log| log.hard_state.term < base.term) {
                 let state = HardState {
                     term: base.term,
-                    vote: 0,
+                    vote: 0, // no vote
                     commit: base.index,
                 };
                 wait_durable(wal.submit(Batch {
@@ -79,7 +82,8 @@ pub(in crate::engine) fn applied_position_of(header: &Header) -> AppliedPosition
     }
 }
 
-/// Returns the snapshot's key range.
+/// Returns the snapshot's key range. `system` marks a range of cluster metadata instead of client
+/// keys.
 pub(in crate::engine) fn key_range_of(header: &Header) -> KeyRange {
     KeyRange {
         start: header.start.clone(),

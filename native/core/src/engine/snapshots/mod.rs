@@ -67,7 +67,7 @@ pub(crate) enum SnapshotRequest {
     },
     /// Reads the next bytes of a stream.
     ReadStream { stream_id: u32 },
-    /// Starts or resumes receiving a snapshot.
+    /// Starts or resumes receiving the snapshot that the sender has described in `announcement`.
     BeginReceive {
         group: u32,
         announcement: Announcement,
@@ -78,7 +78,8 @@ pub(crate) enum SnapshotRequest {
         part_number: u32,
         bytes: Vec<u8>,
     },
-    /// Installs a received snapshot. `conf` overrides the snapshot's configuration.
+    /// Installs a received snapshot. `conf`, if given, is a log index and an encoded Raft
+    /// configuration that replace those in the snapshot.
     Install {
         group: u32,
         index: u64,
@@ -90,8 +91,9 @@ pub(crate) enum SnapshotRequest {
     RemoveReplica { group: u32, replica_id: u64 },
 }
 
-/// Sends the response to one request. `tag` is the request's id, and `reserved_bytes` its
-/// reservation in the response queue.
+/// Sends the response to one request. `completions` are the queues of the JavaScript thread that
+/// made the request, `tag` is the request's id, and `reserved_bytes` the space reserved for it in
+/// the response queue.
 struct Responder {
     completions: Arc<CompletionQueues>,
     tag: u32,
@@ -117,7 +119,7 @@ impl Responder {
 enum Job {
     Request(SnapshotRequest, Responder),
     CloseStream(u32),
-    /// Closes the streams of engine handles that JavaScript has released.
+    /// Closes the backup streams whose JavaScript thread has detached from the engine.
     CloseAbandonedStreams,
     /// Deletes the files that the catalog has dropped. A file that cannot be deleted is retried at
     /// the next start.
@@ -139,6 +141,7 @@ pub(crate) struct SnapshotManager {
 
 impl SnapshotManager {
     pub fn wake_thread(&self) {
+        // Locking keeps the notification from falling between the thread's check and its wait.
         let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
@@ -179,7 +182,7 @@ impl SnapshotManager {
         self.wake.notify_all();
     }
 
-    /// Schedules closing all streams of detached handles.
+    /// Schedules `Job::CloseAbandonedStreams`.
     pub fn close_abandoned_streams(&self) {
         self.jobs.lock().push_back(Job::CloseAbandonedStreams);
         self.wake.notify_all();
@@ -213,7 +216,8 @@ impl SnapshotManager {
                 self.jobs.lock().push_back(Job::Request(request, responder));
                 self.wake.notify_all();
             }
-            Err(error) => completions.push_response(Response::from_error(tag, &error), None),
+            Err(error) => completions
+                .push_response(Response::from_error(tag, &error), /* reserved */ None),
         }
     }
 }

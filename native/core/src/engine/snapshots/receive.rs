@@ -1,6 +1,10 @@
 //! Receives snapshots from peers, one at a time per group. The sender first describes the snapshot
 //! in an `Announcement`, and then sends its *parts* in order: the header, each chunk and the
 //! trailer. A partly received snapshot survives a restart.
+//!
+//! A transfer is recorded twice. `worker.receiving` holds its `Receiver`, for the snapshot thread
+//! only. `core.snapshots.receiving` holds its index and file, so that other threads can see when it
+//! has become obsolete.
 
 use std::path::Path;
 
@@ -25,6 +29,7 @@ pub(super) fn begin(
     group: u32,
     announcement: Announcement,
 ) -> Result<NextPartNumber, EngineError> {
+    // The catalog lists the complete snapshots on disk.
     let existing = core
         .snapshots
         .catalog
@@ -155,6 +160,8 @@ fn finish_or_keep(
         let reader = Reader::open(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
             .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);
+        // Adding the snapshot drops the group's older ones from the catalog, unless they are in
+        // use.
         core.snapshots.catalog.lock().add(reader);
         delete_dropped_files(core);
     } else {

@@ -16,6 +16,8 @@ use crate::sys::FileSystem;
 
 pub(super) struct RemoveTask {
     pub(super) group: u32,
+    /// The store keeps a tombstone for this id and all lower ones, so that the replica is not
+    /// created again.
     replica_id: u64,
     stage: Stage,
 }
@@ -29,6 +31,7 @@ enum Stage {
     RemoveLog,
     /// Waits until this WAL sequence number is durable.
     AwaitLogDurable(u64),
+    /// Records in the store that the log is gone, and drops the group's in-memory state.
     Finish,
 }
 
@@ -108,6 +111,8 @@ fn advance(
             if let Err(error) = core.store.remove(group, task.replica_id) {
                 return retry_if_disk_full(core, &error);
             }
+            // Any store write may also complete a pending shard split. Start the logs of such new
+            // groups.
             split::publish_children(core)?;
             Stage::RemoveLog
         }
@@ -122,10 +127,12 @@ fn advance(
             return Ok(Some(StepOutcome::RetryLater));
         }
         Stage::AwaitLogDurable(_) => {
+            // A removed log needs no repair, so clear any marks that it has lost entries.
             core.wal
                 .clear_damage(group)
                 .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
             core.mark_repaired(group)?;
+            // Again, because a snapshot may have been received since the first stage.
             drop_snapshots(core, worker, group)?;
             Stage::Finish
         }
@@ -135,6 +142,7 @@ fn advance(
             }
             core.groups.write().remove(&group);
             core.apply_queue.remove_group(group);
+            // Schedules the cleanup of obsolete snapshots. The removed log needs no compaction.
             core.maintenance.request_compaction(group);
             return Ok(None);
         }
@@ -142,8 +150,8 @@ fn advance(
     Ok(Some(StepOutcome::Progress))
 }
 
-/// Deletes all of the group's snapshots. This is safe at any time, because the store and the log
-/// hold all of its data.
+/// Deletes all of the group's snapshots. This is safe even if the removal never completes, because
+/// the store and the log hold all of the group's data.
 fn drop_snapshots(core: &Core, worker: &mut Worker, group: u32) -> Result<(), EngineError> {
     receive::cancel(core, worker, group);
     core.snapshots.catalog.lock().drop_group(group);
@@ -174,6 +182,7 @@ pub(in crate::engine) fn remove_snapshot_files(
         Err(error) => return Err(io_error(&snapshot_dir, &error)),
     };
     for name in names {
+        // Strip the suffix that follows `.snap` in the name of an unfinished file.
         let base_name = name
             .split_once(".snap")
             .map(|(key, _)| format!("{key}.snap"));

@@ -1,10 +1,11 @@
 //! Streams a snapshot to a backup reader. Nothing is written to disk, so a backup needs no space
-//! and starts immediately, regardless of the store's size.
+//! and starts immediately, regardless of the store's size. The rows come from an `Export`, an
+//! iterator over a RocksDB snapshot.
 //!
 //! SAFETY: a backup contains everything that was applied when it was requested.
 //! Claim:   it is the state at one point in time, no earlier than the request.
-//! Why:     each stream has its own RocksDB snapshot, pinned by the request or by its cross-shard
-//!          snapshot. It is never shared with a snapshot that was started earlier.
+//! Why:     each stream has its own RocksDB snapshot, taken by `open` or for the cross-shard
+//!          snapshot (see `open`) of this backup. A stream never reuses an older one.
 //! Assumes: the rows and the applied index come from the same RocksDB snapshot (see `create.rs`).
 //! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
@@ -18,17 +19,18 @@ use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::Encoder;
 use crate::store::Export;
 
-/// Maximum number of open streams. Each one pins overwritten data on disk.
+/// Maximum number of open streams. Each one keeps RocksDB from discarding overwritten data.
 const STREAMS_MAX: usize = 8;
 
 pub(super) struct Stream {
     id: u32,
-    /// The completion queues of the engine handle that reads the stream. They show when that handle
-    /// has been released.
+    /// The response queues of the JavaScript thread that reads the stream. They are kept only to
+    /// notice when that thread detaches from the engine.
     completions: Arc<CompletionQueues>,
     /// The encoded header, until it has been read.
     header: Option<Vec<u8>>,
-    /// `None` once all parts have been read.
+    /// The source and the encoder of the remaining rows. `None` once the whole snapshot has been
+    /// read.
     remaining: Option<(Export, Encoder)>,
 }
 
@@ -81,6 +83,7 @@ pub(super) fn read_next(worker: &mut Worker, id: u32) -> Result<Vec<u8>, EngineE
         return Ok(Vec::new());
     };
     let mut bytes = Vec::new();
+    // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next call.
     let is_done = export
         .visit_rows(&mut |key, value| encoder.add_row(key, value))
         .map_err(|e| store_error(&e))?;
@@ -104,7 +107,7 @@ pub(super) fn close(worker: &mut Worker, id: u32) {
     worker.streams.retain(|stream| stream.id != id);
 }
 
-/// Closes the streams of engine handles that have been released.
+/// Closes the streams whose JavaScript thread has detached from the engine.
 pub(super) fn close_abandoned(worker: &mut Worker) {
     worker
         .streams

@@ -18,20 +18,23 @@ use crate::snapshot::Receiver;
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// Upper bound of the pause after a step, so that a step that waited for the disk does not cause a
-/// long pause.
+/// Upper bound of the throttling pause after a step (see `run`). Without it, a step that was slow
+/// because of the disk would be followed by an equally long pause.
 const THROTTLE_MAX: Duration = Duration::from_millis(50);
 /// The rate limit for the keys and values that an install writes to the store.
 const INSTALL_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
 
-/// The state of running tasks, streams and receives. Only the snapshot thread accesses it.
+/// The state of the running tasks and transfers. Only the snapshot thread accesses it.
 #[derive(Default)]
 pub(super) struct Worker {
-    /// The number of snapshots and streams started since the engine was opened.
+    /// The number of snapshots and streams started since the engine was opened. Their ids are
+    /// derived from it.
     pub(super) started_count: u64,
     /// At most one task per group, in round-robin order.
     pub(super) tasks: VecDeque<(Task, Responder)>,
+    /// The snapshots that are being streamed to backup readers.
     pub(super) streams: Vec<Stream>,
+    /// The snapshot that each group is receiving from a peer.
     pub(super) receiving: BTreeMap<u32, Receiver>,
     /// If true, the next step advances a task before it takes another job.
     pub(super) last_job_was_stream_read: bool,
@@ -77,9 +80,10 @@ pub(super) enum StepOutcome {
 
 /// Body of the snapshot thread. Returns when the engine stops.
 ///
-/// Snapshot work is throttled, because it competes with client requests. After each step the thread
-/// pauses for as long as the step took. Installs are limited to `INSTALL_BYTES_PER_SECOND`, because
-/// of the store's write amplification.
+/// Snapshot work is throttled, because it competes with client requests. After a step that loaded
+/// rows for an install, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`, because
+/// RocksDB's compactions multiply those writes. After any other step, it pauses for as long as the
+/// step took.
 pub(crate) fn run(core: &Core) {
     let mut backoff = BACKOFF_MIN;
     while !core.stopped() {
@@ -186,23 +190,23 @@ fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
             );
             responder.respond(opened.as_ref().map(|stream_id| &stream_id[..]));
         }
-        SnapshotRequest::ReadStream { stream_id: stream } => {
-            let bytes = stream::read_next(worker, stream);
+        SnapshotRequest::ReadStream { stream_id } => {
+            let bytes = stream::read_next(worker, stream_id);
             responder.respond(bytes.as_ref().map(|bytes| &bytes[..]));
         }
         SnapshotRequest::BeginReceive {
             group,
-            announcement: announced,
+            announcement,
         } => {
-            let next = receive::begin(core, worker, group, announced);
+            let next = receive::begin(core, worker, group, announcement);
             responder.respond(next.as_ref().map(|next| &next[..]));
         }
         SnapshotRequest::ReceivePart {
             group,
-            part_number: number,
+            part_number,
             bytes,
         } => {
-            let next = receive::receive_part(core, worker, group, (number, &bytes));
+            let next = receive::receive_part(core, worker, group, (part_number, &bytes));
             responder.respond(next.as_ref().map(|next| &next[..]));
         }
         SnapshotRequest::Install {

@@ -5,7 +5,7 @@ use std::ptr::{self, null_mut};
 
 const ARENA_BYTES: usize = 64 * 1024 * 1024;
 /// Makes the lower 32 bits of each address identical in every process. Lua hashes objects by these
-/// bits, so tables then iterate in the same order on every replica.
+/// bits, so tables then iterate in the same order on every Raft replica that runs the script.
 const ARENA_ALIGN: usize = 1 << 32;
 /// If a script uses more memory than this, the arena's pages are returned to the operating system
 /// afterward.
@@ -20,6 +20,7 @@ pub(super) struct Arena {
 #[derive(Clone, Copy, Default)]
 struct Usage {
     bytes: usize,
+    /// True once an allocation has failed for lack of space.
     is_exhausted: bool,
 }
 
@@ -53,7 +54,8 @@ unsafe fn map_zero_pages(address: *mut u8, bytes: usize, protection: i32) -> *mu
 
 impl Arena {
     pub(super) fn new() -> Arena {
-        // SAFETY: all three ranges are within the range that is reserved here.
+        // SAFETY: the two unmapped ranges and the final mapping all lie within the first mapping,
+        // which is oversized so that it contains an aligned range.
         let base = unsafe {
             let reserved = map_zero_pages(null_mut(), ARENA_ALIGN + ARENA_BYTES, libc::PROT_NONE);
             let padding = reserved.addr().next_multiple_of(ARENA_ALIGN) - reserved.addr();
@@ -109,6 +111,7 @@ impl Arena {
         }
     }
 
+    /// Copies the arena's contents, for a later `restore`.
     pub(super) fn image(&self) -> ArenaImage {
         // SAFETY: the used bytes are mapped, and the interpreter is not running.
         let bytes = unsafe { std::slice::from_raw_parts(self.base, self.usage.bytes) };

@@ -3,14 +3,17 @@
 
 use super::{RedisResult, ScriptHost, VALUE_COST, Value, json, patterns, script_error};
 
+/// The error for a call that matches no function's signature.
 const BAD_ARGUMENTS: &str = "wrong number of arguments, or one of a wrong type";
+/// The cost of hashing one byte.
+const SHA1_BYTE_COST: usize = 4;
 
 pub(in crate::redis) fn sha1(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
-/// Calls the library function `name`, and charges its work to the script's cost budget through
-/// `host`.
+/// Calls the library function `name`. Its work is charged, through `host`, to the script's cost
+/// budget: a deterministic limit on how much the script may do.
 pub(in crate::redis) fn call_library(
     host: &mut dyn ScriptHost,
     name: &[u8],
@@ -19,6 +22,7 @@ pub(in crate::redis) fn call_library(
     use Value::{Number, Text};
     let result = match (name, args) {
         (
+            // The matcher behind `string.find`, `match`, `gmatch` and `gsub`.
             b"search",
             [
                 Text(text),
@@ -31,9 +35,10 @@ pub(in crate::redis) fn call_library(
         }
         (b"sha1hex", [value]) => {
             let text = value.as_bytes().unwrap_or_default();
-            host.charge(4 * text.len())?;
+            host.charge(SHA1_BYTE_COST * text.len())?;
             Value::text(sha1(&text))
         }
+        // `cjson.encode` and `cjson.decode`.
         (b"encode", [value]) => Value::text(json::encode(host, value)?),
         (b"decode", [Text(text)]) => json::decode(host, text)?,
         _ => {
@@ -46,8 +51,8 @@ pub(in crate::redis) fn call_library(
     Ok(vec![result])
 }
 
-/// Converts a number or a numeric string. Rejects long strings, so that the work stays within the
-/// cost that was already charged for the value.
+/// Converts a number or a numeric string. Passing a value from Lua to Rust was charged
+/// `VALUE_COST`, which pays for parsing that many bytes, so longer strings are rejected.
 fn to_number(value: &Value<'_>) -> Option<f64> {
     match value {
         Value::Number(number) => Some(*number),

@@ -1,11 +1,15 @@
-// The part of meter.rs that needs `setjmp`. build.rs includes meter.h before this file too.
+// Runs Lua code while its work is counted (see meter.h), and aborts it when its budget is spent.
+// meter.rs has the Rust bindings; this part is in C because it needs `setjmp`. build.rs includes
+// meter.h before this file.
 
 struct job {
+  // Deducts the pending cost from the script's budget. Returns false if the script must be aborted.
   bool (*charge)(void *);
   void *charge_context;
   jmp_buf abort_point;
 };
 
+// The cost that has been counted, but not yet charged.
 _Thread_local size_t eraft_meter_pending;
 static _Thread_local struct job *current;
 
@@ -15,6 +19,7 @@ size_t eraft_meter_take(void) {
   return cost;
 }
 
+// Charges the pending cost, and jumps out of the running job if the script must be aborted.
 void eraft_meter_settle(void) {
   if (current && !current->charge(current->charge_context)) _longjmp(current->abort_point, 1);
 }

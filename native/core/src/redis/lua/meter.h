@@ -4,8 +4,8 @@
 // Counting VM instructions is not enough: a single one can follow a long hash chain, copy thousands
 // of arguments or format a hundred numbers. But all slow work happens in loops or in the C library.
 // So this header adds a cost to every loop iteration and to the library calls below. The total
-// depends only on the source code, not on the compiler. Costs use the same unit as
-// `KeyAccess::charge`.
+// depends only on the source code, not on the compiler. Costs use the unit of the script's budget
+// (`KeyAccess::charge`), which is roughly the work of copying one byte.
 
 // Include the system headers first, so that the macros below do not affect them.
 #include <ctype.h>
@@ -16,6 +16,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+// The costs of a loop iteration, a slow library call and a printed character; and how much cost may
+// accumulate in `eraft_meter_pending` before it is charged.
 enum { METER_ITERATION = 4, METER_SLOW_CALL = 64, METER_DIGIT = 8, METER_PENDING_MAX = 4096 };
 
 extern __attribute__((visibility("hidden"))) _Thread_local size_t eraft_meter_pending;
@@ -36,6 +38,7 @@ static inline const char *meter_text(const char *text) {
   return text;
 }
 
+// Counts the cost of parsing `text` as a number.
 static inline const char *meter_parsed(const char *text) {
   meter(METER_SLOW_CALL + strlen(text));
   return text;
@@ -43,6 +46,8 @@ static inline const char *meter_parsed(const char *text) {
 
 static inline void meter_printed(int digits) { meter(METER_SLOW_CALL + METER_DIGIT * (size_t)digits); }
 
+// The `if ... else` runs the meter before each iteration, and leaves the loop's body as the `else`
+// branch.
 #define for(...) for (__VA_ARGS__) if (meter(METER_ITERATION), false) {} else
 #define while(...) while (meter(METER_ITERATION), (__VA_ARGS__))
 

@@ -12,8 +12,8 @@ unsafe extern "C-unwind" {
     /// Returns the cost that this thread has accumulated, and resets it to zero.
     #[link_name = "eraft_meter_take"]
     pub(super) safe fn take_cost() -> usize;
-    /// Calls the `ChargeFn` now. This may `longjmp`, so no calling frame may own a value with a
-    /// destructor.
+    /// Calls the `ChargeFn` that was passed to `run`, without waiting for more cost to accumulate.
+    /// This may `longjmp`, so no calling frame may own a value with a destructor.
     #[link_name = "eraft_meter_settle"]
     pub(super) fn charge_pending();
     fn eraft_meter_run(
@@ -29,8 +29,8 @@ unsafe extern "C-unwind" {
 /// # Safety
 /// `charge_context` must be a valid argument for `charge`. If `charge` returns false, `work` is
 /// aborted with `longjmp`, in the middle of a VM instruction and past every `pcall`. So `work` must
-/// not own a value with a destructor, and the interpreter must not be used again until its arena is
-/// restored.
+/// not own a value with a destructor, and the interpreter must not be used again until its memory
+/// has been reset (`Arena::restore`).
 pub(super) unsafe fn run(
     mut work: &mut dyn FnMut(),
     charge: ChargeFn,

@@ -9,8 +9,8 @@
 //!          their addresses, which equal their offsets in the arena. No function exposes an
 //!          address, the wall clock or true randomness. Work is counted (`meter.h`), never timed.
 //! Assumes: all replicas have the same Lua version, prelude and costs, so a change to any of them
-//!          needs a new feature level. Their C libraries agree on the `^` operator and on number
-//!          formatting (docs/redis.md).
+//!          needs a new feature level (like etcd's cluster version). The replicas' C libraries
+//!          agree on the `^` operator and on number formatting (docs/redis.md).
 //! Tested:  test/redis/scripts.test.ts
 
 mod arena;
@@ -28,11 +28,11 @@ pub(super) use value::{VALUE_COST, Value, array_items};
 
 /// The interpreter's interface to the rest of eraft.
 pub(super) trait ScriptHost {
-    /// Charges `cost` to the script's budget, and fails once the budget is spent. See
-    /// `KeyAccess::charge`.
+    /// Charges `cost` to the script's budget, a deterministic limit on its work. Fails once the
+    /// budget is spent. See `KeyAccess::charge`.
     fn charge(&mut self, cost: usize) -> RedisResult<()>;
-    /// Handles the prelude's `host(name, …)` calls. `RedisError::Error` is raised as a Lua error,
-    /// and `RedisError::Abort` aborts the script.
+    /// Runs the Rust function `name` for `prelude.lua`, which calls it as `host(name, …)`.
+    /// `RedisError::Error` is raised as a Lua error, and `RedisError::Abort` aborts the script.
     fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>>;
 }
 

@@ -4,8 +4,10 @@
 
 use super::{RedisResult, ScriptHost, Value, script_error};
 
-/// The amount that one matching step charges to the script's cost budget.
+/// The amount that one matching step charges to the script's cost budget, a deterministic limit on
+/// its work. Comparing or copying a byte costs 1.
 const STEP_COST: usize = 8;
+/// The limit on the matcher's recursion.
 const DEPTH_MAX: usize = 200;
 const CAPTURES_MAX: usize = 32;
 
@@ -59,6 +61,7 @@ struct Matcher<'m> {
 type MatchResult = RedisResult<Option<usize>>;
 
 impl Matcher<'_> {
+    /// Returns the match's first and last position, 1-based as in Lua, followed by its captures.
     fn into_values(self, start: usize, end: usize) -> RedisResult<Vec<Value<'static>>> {
         let mut values = vec![Value::Number((start + 1) as f64), Value::Number(end as f64)];
         for capture in self.captures {
@@ -103,6 +106,7 @@ impl Matcher<'_> {
                 // A frontier: the previous byte is not in the set, and the current byte is.
                 [b'%', b'f', b'[', ..] => {
                     let (set, rest) = self.split_first_item(&pattern[2..])?;
+                    // As in Lua, the positions before and after the text hold a zero byte.
                     let is_member = |position: usize| {
                         item_matches(set, self.text.get(position).copied().unwrap_or(0))
                     };
@@ -144,6 +148,7 @@ impl Matcher<'_> {
     /// Splits `pattern` into its first single-byte item (a literal, class or set) and the
     /// remainder.
     fn split_first_item<'p>(&mut self, pattern: &'p [u8]) -> RedisResult<(&'p [u8], &'p [u8])> {
+        // An element is one byte, or two if it starts with `%`.
         let element_len = |position: usize| 1 + usize::from(pattern.get(position) == Some(&b'%'));
         let mut end = element_len(0);
         if pattern[0] == b'[' {
@@ -190,6 +195,7 @@ impl Matcher<'_> {
         while (quantifier != b'?' || count == 0) && self.match_one(position + count, item)? {
             count += 1;
         }
+        // Try the longest repetition first. `+` needs at least one.
         for repeats in (usize::from(quantifier == b'+')..=count).rev() {
             if let Some(end) = self.match_pattern(position + repeats, rest, depth + 1)? {
                 return Ok(Some(end));

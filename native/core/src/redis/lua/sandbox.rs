@@ -34,7 +34,8 @@ thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
 }
 
-/// Returns the cost of looking up a script in the cache and resetting the arena.
+/// Returns the cost of looking up a script in the cache and resetting the arena. One unit of cost
+/// corresponds to copying one byte.
 pub(in crate::redis) fn startup_cost(source: &[u8]) -> usize {
     2048 + source.len()
 }
@@ -76,9 +77,16 @@ struct RunningScript<'h> {
     host: &'h mut dyn ScriptHost,
     /// The number of arena bytes that were already charged.
     charged_bytes: usize,
+    /// The total that was charged for the interpreter's own work and memory.
     cost: usize,
-    /// Set once the script must be aborted: either an error, or the payload of a panic in the host.
-    abort_reason: Option<Result<RedisError, Box<dyn Any + Send>>>,
+    /// Set once the script must be aborted.
+    abort_reason: Option<AbortReason>,
+}
+
+enum AbortReason {
+    Error(RedisError),
+    /// The payload of a panic in the host. The panic resumes once Lua is off the call stack.
+    Panic(Box<dyn Any + Send>),
 }
 
 impl Sandbox {
@@ -93,7 +101,9 @@ impl Sandbox {
         unsafe {
             let lua = lua_newstate(allocate, callback_state.cast());
             lua_gc(lua, LUA_GCSTOP, 0);
-            lua_checkstack(lua, 3 * DEPTH_MAX); // grow the stack once, not in every script
+            // Grow the stack once, not in every script: the two slots per level of table nesting
+            // that `call_host` reserves, and one more per level as headroom.
+            lua_checkstack(lua, 3 * DEPTH_MAX);
             for open_library in [
                 luaopen_base,
                 luaopen_table,
@@ -104,7 +114,9 @@ impl Sandbox {
                 lua_pushcfunction(lua, open_library);
                 lua_call(lua, 0, 0);
             }
+            // Error messages show the prelude's source name as "library".
             assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
+            // The prelude's two arguments: its `host` function, and the value of `cjson.null`.
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
             assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the Lua prelude failed");
@@ -196,8 +208,8 @@ impl Sandbox {
             (*callback_state).running = null_mut();
         }
         match running.abort_reason {
-            Some(Err(panic)) => resume_unwind(panic),
-            Some(Ok(error)) => Err(error),
+            Some(AbortReason::Panic(panic)) => resume_unwind(panic),
+            Some(AbortReason::Error(error)) => Err(error),
             None => Ok((status, running.cost)),
         }
     }
@@ -212,9 +224,9 @@ impl Drop for Sandbox {
 }
 
 impl RunningScript<'_> {
-    /// Charges for the memory and work used since the last call, then runs `work`. On `Err`, the
-    /// script must be aborted if `abort_reason` is set. Otherwise the message is raised as a Lua
-    /// error.
+    /// Charges for the memory and work used since the last call, then runs `work`. `Err` holds a
+    /// message to raise as a Lua error. If the script must be aborted instead, `abort_reason` is
+    /// set and the message is empty.
     fn charge_and_run<T>(
         &mut self,
         arena: &Arena,
@@ -234,8 +246,8 @@ impl RunningScript<'_> {
             self.abort_reason = match outcome {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(RedisError::Error(message))) => return Err(message),
-                Ok(Err(error)) => Some(Ok(error)),
-                Err(panic) => Some(Err(panic)),
+                Ok(Err(error)) => Some(AbortReason::Error(error)),
+                Err(panic) => Some(AbortReason::Panic(panic)),
             };
         }
         Err(String::new())
@@ -264,6 +276,8 @@ unsafe extern "C" fn allocate(
     }
 }
 
+/// Called by the cost meter to charge the work that it has counted. Returns true if the script may
+/// continue, and false to make the meter abort it.
 unsafe extern "C" fn charge_callback(callback_state: *mut c_void) -> bool {
     let callback_state = callback_state.cast::<CallbackState>();
     // SAFETY: this runs only within `Sandbox::run_metered`. `dispatch_host_call`, the only other
@@ -308,16 +322,20 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackS
     }
 }
 
+/// The prelude's `host(name, …)` function.
 unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
     // SAFETY: the prelude calls this function only while a script runs. Stack space is reserved
     // first. No local value has a destructor.
     unsafe {
+        // Reading a table takes two slots, a key and a value, per level of nesting.
         luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
         let mut callback_state = null_mut();
         lua_getallocf(lua, &mut callback_state);
         let callback_state = callback_state.cast::<CallbackState>();
         let succeeded = dispatch_host_call(lua, callback_state);
-        meter::charge_pending(); // does not return if the script was aborted
+        // If the host call has set `abort_reason`, `charge_callback` now returns false, and the
+        // meter jumps out of the script.
+        meter::charge_pending();
         let results = &(*callback_state).results;
         for result in results {
             result.push(lua);

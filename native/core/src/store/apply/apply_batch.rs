@@ -21,18 +21,22 @@ use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 
 #[derive(Default)]
 pub(in crate::store) struct ApplyBatch {
-    /// Writes to client keys.
+    /// Writes to client keys. An `Overlay` is an in-memory list of writes that take precedence over
+    /// RocksDB.
     pub(in crate::store) overlay: Overlay,
-    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). The `revision`
-    /// field of each write holds the time at which the timer is due.
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). A timer has no
+    /// revision, so that field of each write holds its due time instead.
     pub(in crate::store) timers: Overlay,
     /// Writes to the row that holds the cluster's user accounts.
     pub(in crate::store) users: Overlay,
     /// All locks of cross-shard transactions in this group, not only those that this apply batch
     /// changed.
     pub(in crate::store) txn_locks: Arc<TxnLocks>,
+    /// The recent changes from which watches are served.
     pub(in crate::store) change_log: ChangeLog,
+    /// Changes to the client sessions, which deduplicate retried commands.
     pub(in crate::store) staged_sessions: StagedSessions,
+    /// Key ranges that are known to be empty, which deleteRange need not scan.
     pub(in crate::store) empty_ranges: EmptyRanges,
     /// The last executed record, which may belong to an earlier apply batch.
     pub(in crate::store) applied: AppliedPosition,
@@ -92,7 +96,8 @@ impl ApplyBatch {
             + self.session_result_bytes
     }
 
-    /// Records the results of a client batch that `StagedSessions::admit` accepted.
+    /// Saves the results of a client's batch of commands in its session, to answer a retry.
+    /// `StagedSessions::admit` must have accepted the batch.
     pub(in crate::store) fn record_session_results(
         &mut self,
         client_batch: &BatchView<'_>,
@@ -101,6 +106,7 @@ impl ApplyBatch {
     ) {
         self.staged_sessions
             .record_applied(client_batch, first_revision, result_builder);
+        // The results of plain puts and deletes follow from `first_revision`, and are not stored.
         if !client_batch.has_implied_results {
             self.session_result_bytes +=
                 result_builder.results().len() + result_builder.data().len();
@@ -117,7 +123,8 @@ impl ApplyBatch {
         self.timers.undo(timers);
     }
 
-    /// Starts a `Store::execute` call. Returns the savepoint for `undo`.
+    /// Starts a `Store::execute` call, which executes several records and is undone if it fails.
+    /// Returns the savepoint for `undo`.
     pub(in crate::store) fn begin(&mut self) -> Savepoint {
         self.staged_sessions.begin();
         self.empty_ranges.begin();
@@ -144,11 +151,11 @@ impl ApplyBatch {
         self.session_result_bytes = savepoint.session_result_bytes;
     }
 
-    /// Adds the change log, users and sessions to `write_batch`, and commits the sessions to
-    /// `session_table`. The caller adds the group state, transaction locks, data and timers.
+    /// Adds the change log, users and sessions to `write_batch`, under the RocksDB key prefix
+    /// `session_keyspace`, and commits the sessions to `session_table`. The caller adds the
+    /// remaining rows: the applied position, transaction locks, data and timers.
     ///
-    /// Returns the next apply batch, which uses the empty `spare_overlay`, and the data overlay of
-    /// this one.
+    /// Returns the next apply batch, which reuses the empty `spare_overlay`, and `self.overlay`.
     pub(in crate::store) fn close(
         mut self,
         session_table: &mut SessionTable,

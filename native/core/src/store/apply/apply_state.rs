@@ -18,9 +18,10 @@ use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::watch::change_log::ChangeLog;
 use crate::store::{AppliedPosition, StoreError};
 
-/// A group's sessions and its open apply batch.
+/// A group's client sessions, which deduplicate retries, and its open apply batch.
 pub(in crate::store) struct ApplyState {
-    /// The descriptor as of the last closed apply batch. `sessions` reflects the same point.
+    /// The group's key range and the location of its rows in RocksDB. Like `sessions`, it reflects
+    /// only closed apply batches.
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) sessions: SessionTable,
     pub(in crate::store) open_batch: ApplyBatch,
@@ -38,7 +39,7 @@ impl ApplyState {
         ApplyState::with_sessions(descriptor, applied, change_log, SessionTable::default())
     }
 
-    /// Loads the state and the expiry index of a group from RocksDB.
+    /// Loads the state of a group from RocksDB, and creates its index of when keys expire.
     pub(in crate::store) fn load(
         database: &Database,
         descriptor: Arc<RangeDescriptor>,
@@ -46,7 +47,7 @@ impl ApplyState {
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
         let sessions = SessionTable::load(database, descriptor.session_keyspace.id())?;
         let change_log = ChangeLog::load(database, descriptor.session_keyspace.id())?;
-        // The last row range holds the expiry timers.
+        // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
         let [.., (from, end)] = descriptor.row_ranges();
         let expiry_index = ExpiryIndex::new(database.has_rows(&from, &end)?);
         Ok((
@@ -80,14 +81,15 @@ impl ApplyState {
 /// The apply state of all groups on this node, by group id.
 #[derive(Default)]
 pub(in crate::store) struct ApplyStates {
-    /// Held briefly. The only lock that may be acquired while holding it is `Store::published`.
+    /// Held briefly. The only lock that may be acquired while holding it is `Store::published`,
+    /// which guards the state that readers see.
     groups: Mutex<FxHashMap<u32, Arc<GroupSlot>>>,
     /// The total size of all open apply batches.
     open_bytes: AtomicUsize,
 }
 
 /// The mutexes and state of one group. A caller that replaces or removes a group must first stop
-/// the execution of its records; the storage engine does so with `ApplyQueue::exclude`.
+/// the execution of its records (see `ApplyQueue::exclude`).
 pub(in crate::store) struct GroupSlot {
     state: Mutex<ApplyState>,
     /// Held briefly, and acquired after all other locks.
@@ -95,7 +97,7 @@ pub(in crate::store) struct GroupSlot {
     /// Serializes searches for expired keys, because each search temporarily removes parts of
     /// `expiry_index`.
     pub(in crate::store) expiry_search_lock: Mutex<()>,
-    /// The last reported size of the group's open apply batch.
+    /// The size of the group's open apply batch, as last passed to `set_open_bytes`.
     open_bytes: AtomicUsize,
 }
 
@@ -118,7 +120,7 @@ impl ApplyStates {
         let mut groups = self.groups.lock();
         let slot = groups
             .entry(group)
-            .or_insert_with(|| new_slot(create(), ExpiryIndex::new(false)));
+            .or_insert_with(|| new_slot(create(), ExpiryIndex::new(/* has_timers */ false)));
         slot.clone()
     }
 
@@ -172,7 +174,8 @@ impl ApplyStates {
         largest.map(|(group, _)| *group)
     }
 
-    /// Returns the number of sessions in all groups, or `None` if a group's lock is held.
+    /// Returns the number of sessions in all groups. Does not wait for a group that is locked, and
+    /// returns `None` instead.
     pub(in crate::store) fn session_count(&self) -> Option<usize> {
         let slots: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = slots.iter().map(|slot| slot.state.try_lock());

@@ -1,7 +1,7 @@
 //! Dispatches each command of a client batch, and implements the basic operations: put, delete,
 //! append and increment. Writes go to the *overlay*, an in-memory layer over RocksDB. Commands that
-//! read are charged to a deterministic cost budget (see `cost.rs`), and are rejected once it is
-//! used up.
+//! read are charged to the *cost budget*, a deterministic limit on the work of one record (Raft log
+//! entry; see `cost.rs`), and are rejected once it is used up.
 
 use super::executor::Executor;
 use super::lookup::CurrentValue;
@@ -20,9 +20,10 @@ impl Executor<'_> {
         first_revision: u64,
         wants_results: bool,
     ) -> Result<(), StoreError> {
+        // Plain puts and deletes have *implied* results: they follow from `first_revision`.
         self.result_builder.begin_batch(
             wants_results && !batch.has_implied_results,
-            batch.session != 0,
+            /* has_session */ batch.session != 0,
             batch.header_count(),
         );
         let mut commands = batch.commands();
@@ -34,6 +35,7 @@ impl Executor<'_> {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
                 false => self.execute_command(&command, &mut commands, revision)?,
             }
+            // Copy the command's writes to the change log, from which watches are served.
             self.capture_writes(first_write)?;
             revision += 1;
         }
@@ -50,8 +52,10 @@ impl Executor<'_> {
         revision: u64,
     ) -> Result<(), StoreError> {
         match command.kind {
+            // Starts a watch: keeps the change log recording, and returns its end position.
             kind::RETAIN_CHANGES => self.return_change_log_position(),
             kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
+            // The steps of two-phase commit.
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
             kind::TRANSACT => self.transact(command, sub_commands, revision)?,
             kind::REDIS => self.execute_redis(command, sub_commands, revision)?,
@@ -67,8 +71,9 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Executes a put or delete that returns the previous entry. The entry is read even if this
-    /// replica needs no results, because the cost of the read must be the same on all replicas.
+    /// Executes a put or delete that returns the key's previous value and revision. The key is read
+    /// even if this replica needs no results, because the cost of the read must be the same on all
+    /// replicas.
     fn write_returning_previous(
         &mut self,
         command: &Command<'_>,
@@ -103,7 +108,9 @@ impl Executor<'_> {
             kind::DELETE => overlay.delete(command.key, revision),
             kind::APPEND => return self.append(command, revision),
             kind::INCREMENT => return self.increment(command, revision),
+            // Replaces the cluster's user accounts.
             kind::USERS => return self.replace_users(command, revision),
+            // Stores the value under the next key of a numbered sequence.
             kind::JOURNAL => return self.journal(command, revision),
             kind => unreachable!("parse_batch rejects operations of kind {kind}"),
         }
@@ -120,6 +127,8 @@ impl Executor<'_> {
             .entry(&self.open_batch.overlay)
             .map_or(0, |(_, value)| value.len())
             + command.value.len();
+        // The first append in a record copies the whole value. Later ones extend that copy in
+        // place.
         let copied_bytes = if self.is_appended_by_this_record(&current) {
             command.value.len()
         } else {
@@ -146,7 +155,7 @@ impl Executor<'_> {
     }
 
     /// Adds to an integer that is stored as decimal ASCII, as in Redis. An absent key counts as 0.
-    /// An existing TTL is preserved.
+    /// The command's TTL applies only if the key has none yet.
     fn increment(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);

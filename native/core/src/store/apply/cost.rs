@@ -18,9 +18,9 @@
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::StoreError;
 
-/// The budget of one record, and also of one command. A command that starts after its record has
-/// used the budget is rejected with `RETRY_LATER`. A command that exceeds the budget by itself is
-/// rejected with `OVER_LIMIT`. Together, the two budgets allow about 30 ms of work.
+/// The value of two separate budgets: that of a record, and that of each command in it. A command
+/// is rejected with `RETRY_LATER` if the record's budget is used up when it starts, and with
+/// `OVER_LIMIT` if it exceeds its own. A record can thus cost about twice this value, or 30 ms.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
 const RANGE_KEY_COST: usize = 256;
@@ -28,13 +28,14 @@ const RANGE_KEY_COST: usize = 256;
 /// cannot be charged because they differ between replicas.
 const RANGE_SCANS_MAX: usize = 64;
 /// The budget of an *inline* call: a `Store::execute` call on a thread that must not block
-/// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the apply
-/// thread.
+/// (`ApplyMode::no_slowdown`). More expensive work fails with `Busy`, and is retried on the
+/// background apply thread.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The inline budget for Redis requests. It is lower because script steps take longer than copying
-/// the equivalent bytes.
+/// The inline budget for Redis requests. Lua instructions are charged as bytes too, but take longer
+/// than copying those bytes, so this budget is lower.
 const INLINE_REDIS_BYTES_MAX: usize = 512 * 1024;
-/// A `Store::execute` call ends at the next record boundary once it has cost this much.
+/// A `Store::execute` call runs several records. It ends at the next record boundary once it has
+/// cost this much.
 const CALL_BYTES_MAX: usize = 4 * COST_BYTES_MAX;
 
 /// The costs so far, in bytes, of the current `Store::execute` call, record and command.
@@ -44,6 +45,7 @@ pub(in crate::store) struct CostBudget {
     record_cost: usize,
     command_cost: usize,
     range_scan_count: usize,
+    /// True if the record's budget was already used up when the current command started.
     is_record_exhausted: bool,
 }
 
@@ -91,8 +93,8 @@ impl CostBudget {
         self.command_cost <= COST_BYTES_MAX
     }
 
-    /// Charges for a key that a range scan skips because the same record deleted it. The command's
-    /// own budget is not charged, because the key is not among those that the command finds.
+    /// Charges the record for a key that it deleted earlier, and that a range scan now skips. The
+    /// command's own budget covers only the keys that the command finds.
     pub(in crate::store) fn charge_skipped_key(&mut self, key: &[u8]) {
         self.record_cost += key.len() + RANGE_KEY_COST;
         self.call_cost += key.len() + RANGE_KEY_COST;

@@ -57,8 +57,8 @@ impl Executor<'_> {
         Ok(Outcome::number(keys.len() as i64))
     }
 
-    /// Records the range as empty. If the command stopped at its limit, only the part up to the
-    /// last deleted key is recorded.
+    /// Adds the range to the `EmptyRanges` cache. If the command stopped at its limit, only the
+    /// part up to the last deleted key is added.
     fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
         let empty_ranges = &mut self.open_batch.empty_ranges;
@@ -67,6 +67,7 @@ impl Executor<'_> {
                 if command.flags & flag::FROM_END != 0 {
                     empty_ranges.add(last, end);
                 } else {
+                    // Appending a zero byte gives the smallest key after `last`.
                     empty_ranges.add(first, &[&last[..], &[0]].concat());
                 }
             }
@@ -75,7 +76,8 @@ impl Executor<'_> {
     }
 
     /// Returns the live keys in `[first, end)`, up to `limit`. Returns `None` if they exceed the
-    /// cost budget or, without a `limit`, the number that one command may delete.
+    /// cost budget (the deterministic limit on work in `cost.rs`), or if there is no `limit` and
+    /// there are more than `delete_range_keys_max` keys.
     pub(in crate::store) fn list_keys(
         &mut self,
         first: &[u8],
@@ -83,8 +85,9 @@ impl Executor<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        // RocksDB must be up to date for the scan. The scan's duration is unknown in advance, so it
-        // also never runs on a thread that must not block (`no_slowdown`).
+        // The scan cannot run while earlier writes have left the overlay but not yet reached
+        // RocksDB. Its duration is unknown, so it also cannot run on a thread that must not block
+        // (`no_slowdown`). The caller retries after `Busy`.
         if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
@@ -129,13 +132,14 @@ impl Executor<'_> {
 
 /// Merges the keys of the overlay with those in RocksDB.
 struct KeyMerger<'m, 'o> {
+    /// Finds a key's last write in the overlay.
     lookup: Lookup<'o>,
     stored: StoredKeyIterator<'m>,
     /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
     /// `Greater` for a descending one.
     scan_order: Ordering,
     limit: usize,
-    /// The overlay position of the first write of the current record (log entry).
+    /// The overlay position of the first write of the current record (Raft log entry).
     record_first_write: usize,
     /// The current log time (the replicated clock). Keys that have expired by then are skipped.
     time: u64,
@@ -157,11 +161,15 @@ impl<'o> KeyMerger<'_, 'o> {
                 (None, Some(_)) => self.scan_order.reverse(),
                 (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
             };
+            // `ordering` equals `scan_order` if the overlay's key comes first, and its reverse if
+            // the stored key does. If the keys are equal, both sides advance.
             let advance_stored = ordering != self.scan_order;
             let found = if ordering != self.scan_order.reverse() {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
                 let (position, is_live) = self.lookup.last_write(key, self.time);
+                // Only this record's own deletions are charged, because older ones may already have
+                // left the overlay on another replica.
                 if !is_live && position >= self.record_first_write {
                     self.budget.charge_skipped_key(key);
                 }
@@ -184,7 +192,8 @@ impl<'o> KeyMerger<'_, 'o> {
     }
 }
 
-/// Iterates over the client keys of a range in RocksDB, without their prefix.
+/// Iterates over the client keys of a range in RocksDB, without the prefix of their `keyspace` (the
+/// number that prefixes a group's rows).
 struct StoredKeyIterator<'d> {
     /// `None` if the range is empty.
     iterator: Option<DBRawIterator<'d>>,

@@ -34,11 +34,13 @@ const RANGES_MAX: usize = 256;
 pub(in crate::store) struct EmptyRanges {
     /// Maps each range's first key to its exclusive end. Ranges neither overlap nor touch.
     ranges: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// True if the current `Store::execute` call has added a range.
     added_in_this_call: bool,
 }
 
 impl EmptyRanges {
-    /// Called at the start of `Store::execute`.
+    /// Called at the start of `Store::execute`, which executes several log entries and reverts them
+    /// all if it fails.
     pub(in crate::store) fn begin(&mut self) {
         self.added_in_this_call = false;
     }
@@ -91,8 +93,8 @@ impl EmptyRanges {
         (first, end)
     }
 
-    /// Called when the apply batch closes. Cuts each range off before the first key in it whose
-    /// last write in `overlay` is a put.
+    /// Called when the apply batch closes, with its writes in `overlay`. If their net effect is to
+    /// put keys into a cached range, shortens that range to end at the lowest such key.
     pub(in crate::store) fn close(&mut self, overlay: &mut Overlay) {
         for position in 0..overlay.writes().len() {
             if self.ranges.is_empty() {
@@ -121,6 +123,7 @@ impl EmptyRanges {
         }
     }
 
+    /// Returns the last range whose first key is within the upper bound `key`.
     fn last_range_before(&self, key: Bound<&[u8]>) -> Option<(&Vec<u8>, &Vec<u8>)> {
         self.ranges
             .range::<[u8], _>((Bound::Unbounded, key))

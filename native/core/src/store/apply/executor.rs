@@ -1,8 +1,8 @@
-//! Executes consecutive records (Raft log entries) of one group, in log order. A commands record
-//! holds several *client batches*, each with one client's commands. Execution changes nothing in
-//! RocksDB: its effects are collected in memory, in the group's *open apply batch*, and are written
-//! later (see `store.rs`). The commands themselves are implemented in further `impl Executor`
-//! blocks; start at `commands.rs`.
+//! Executes consecutive records (Raft log entries) of one group, in log order. A record of kind
+//! `KIND_COMMANDS` holds several *client batches*, each with one client's commands. Execution
+//! changes nothing in RocksDB: its effects are collected in memory, in the group's *open apply
+//! batch*, which is later *closed* and written (see `writer.rs`). The commands themselves are
+//! implemented in further `impl Executor` blocks; start at `commands.rs`.
 
 use std::ops::Range;
 
@@ -25,9 +25,13 @@ use crate::store::{AppliedPosition, ApplyMode, StoreError, StoreLimits};
 /// An apply batch that reaches this size ends after the current record.
 const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The largest accepted jump in revisions between records. It exceeds the jump of 2^32 that a
-/// cluster makes when it is restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
+/// Each command has a revision, a number that normally grows by one. This is the largest accepted
+/// jump in revisions between records. It exceeds the jump of 2^32 that a cluster makes when it is
+/// restored from a backup. ts/multiraft/log/inbound.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
+
+/// The `last_sequence` in the response to a batch that has no valid client session.
+const NO_SEQUENCE: u64 = 0;
 
 /// The inputs that execution reads but does not change.
 #[derive(Clone, Copy)]
@@ -35,6 +39,7 @@ pub(in crate::store) struct ExecutionContext<'a> {
     pub(in crate::store) database: &'a Database,
     pub(in crate::store) sessions: &'a SessionTable,
     pub(in crate::store) group: u32,
+    /// The group's key range, and the location of its rows in RocksDB.
     pub(in crate::store) descriptor: &'a RangeDescriptor,
     pub(in crate::store) mode: ApplyMode,
     pub(in crate::store) limits: StoreLimits,
@@ -48,8 +53,10 @@ pub(in crate::store) struct Executor<'a> {
     pub(in crate::store) context: ExecutionContext<'a>,
     pub(in crate::store) open_batch: &'a mut ApplyBatch,
     pub(in crate::store) result_builder: ResultBuilder,
+    /// The deterministic limit on the work that a record may cause.
     pub(in crate::store) budget: CostBudget,
-    /// The position in `open_batch.overlay` of the current record's first write.
+    /// The position of the current record's first write in `open_batch.overlay`, the list of writes
+    /// to client keys.
     pub(in crate::store) record_first_write: usize,
     /// During a cross-shard command, the position in `open_batch.overlay` at which the copies of
     /// other shards' keys begin (see `txn/cross_shard.rs`). `usize::MAX` at other times.
@@ -89,8 +96,8 @@ impl<'a> Executor<'a> {
             || self.open_batch.split.is_some()
     }
 
-    /// Executes one record. If `mode.wants_results` is set, appends this block, whose header has 24
-    /// bytes, to `out`:
+    /// Executes one record. If `mode.wants_results` is set, appends the results to `out`, starting
+    /// with a 24-byte header:
     ///
     /// ```text
     /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
@@ -117,12 +124,14 @@ impl<'a> Executor<'a> {
         let start = out.len();
         if self.context.mode.wants_results {
             out.extend_from_slice(&header.index.to_le_bytes());
+            // The two u32 fields after the term are filled in below.
             out.extend_from_slice(&header.term.to_le_bytes());
             out.extend_from_slice(&[0; 8]);
         }
         let mut cluster_id = self.open_batch.applied.cluster_id;
         let next_revision = self.open_batch.applied.revision + 1;
-        // A header whose revision goes backwards or jumps too far is ignored.
+        // If the header's `first_revision` goes backwards or jumps too far, use the next revision
+        // instead.
         let first_revision = match header.first_revision.checked_sub(next_revision) {
             Some(0..=REVISIONS_SKIPPED_MAX) => header.first_revision,
             _ => next_revision,
@@ -184,8 +193,8 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Executes the client batches of a commands record, and assigns `revisions` to their commands.
-    /// Returns the number of batches processed.
+    /// Executes the client batches of a `KIND_COMMANDS` record, and assigns `revisions` to their
+    /// commands. Returns the number of batches processed.
     ///
     /// SAFETY: a committed record may be malformed, although a correct leader never creates one.
     /// Claim:   all replicas handle such a record identically, and none of them fails.
@@ -193,8 +202,10 @@ impl<'a> Executor<'a> {
     ///          record's command count. Revisions increase regardless of the header. Both rules
     ///          depend only on the log.
     /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
-    ///          must use a new record kind, at which older versions stop (safety rule 7).
-    /// Tested:  tests/store/apply_batch.rs, a_malformed_committed_record_is_handled_identically_on_all_replicas.
+    ///          must use a new record kind, because an unknown kind stops apply on older versions
+    ///          (safety rule 7 in docs/design-safety.md).
+    /// Tested:  tests/store/apply_batch.rs,
+    ///          a_malformed_committed_record_is_handled_identically_on_all_replicas.
     fn execute_payload(
         &mut self,
         payload: &[u8],
@@ -247,9 +258,10 @@ impl<'a> Executor<'a> {
         };
         if batch.session == 0 {
             if let Some(status) = rejection_status() {
-                self.reject(out, batch, status, 0);
+                self.reject(out, batch, status, NO_SEQUENCE);
                 return Ok(());
             }
+            // The batch creates a new session, whose id is `revision`.
             if batch.register {
                 let sessions_max = self.context.limits.sessions_max;
                 let session_table = self.context.sessions;
@@ -258,7 +270,7 @@ impl<'a> Executor<'a> {
             } else {
                 self.execute_commands(batch, revision, self.context.mode.wants_results)?;
             }
-            self.reply(out, batch, STATUS_APPLIED, revision, 0);
+            self.reply(out, batch, STATUS_APPLIED, revision, NO_SEQUENCE);
             return Ok(());
         }
         let (admission, last_sequence) = self.open_batch.staged_sessions.admit(
@@ -268,15 +280,18 @@ impl<'a> Executor<'a> {
             rejection_status,
         );
         match admission {
-            Admission::UnknownSession => self.reject(out, batch, STATUS_UNKNOWN_SESSION, 0),
-            Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, 0),
+            Admission::UnknownSession => {
+                self.reject(out, batch, STATUS_UNKNOWN_SESSION, NO_SEQUENCE)
+            }
+            Admission::WrongSecret => self.reject(out, batch, STATUS_WRONG_SECRET, NO_SEQUENCE),
             Admission::Rejected(status) => self.reject(out, batch, status, last_sequence),
             Admission::SequenceGap => self.reject(out, batch, STATUS_SEQUENCE_GAP, last_sequence),
             Admission::Acknowledged => {
                 self.reject(out, batch, STATUS_RESULTS_DISCARDED, last_sequence)
             }
             Admission::Apply => {
-                self.execute_commands(batch, revision, true)?;
+                // Every replica needs the results, because the session stores them for retries.
+                self.execute_commands(batch, revision, /* wants_results */ true)?;
                 self.open_batch
                     .record_session_results(batch, revision, &self.result_builder);
                 self.reply(out, batch, STATUS_APPLIED, revision, last_sequence);

@@ -8,9 +8,9 @@ use crate::command::{Command, kind};
 use crate::store::StoreError;
 
 impl Executor<'_> {
-    /// Increments the counter at the command's key. Then stores the value under that key followed
-    /// by the new number, as a big-endian u64. The command is rejected unless all possible numbered
-    /// keys are in this shard.
+    /// Increments the counter at `command.key`, and stores the value under the key `command.key +
+    /// new count` (a big-endian u64). Rejects the command unless all possible numbered keys are in
+    /// this shard.
     pub(in crate::store) fn journal(
         &mut self,
         command: &Command<'_>,
@@ -32,6 +32,7 @@ impl Executor<'_> {
             ..*command
         };
         let outcome = self.execute_operation(&increment_command, revision)?;
+        // `outcome.number` is the new count.
         if outcome.status == OK {
             let key = entry_key(outcome.number as u64);
             self.open_batch.overlay.put(&key, revision, command.value);

@@ -27,7 +27,8 @@ use crate::store::watch::change_log::change;
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;
 
-/// A random id that the client chooses. It lets a retried request keep its position in the queue.
+/// The random id that a client chooses for one attempt to acquire a lock. Its retries, renewals and
+/// unlock carry the same id; together they are one *request*.
 type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
 
 /// The state of a lock at the log entry that is being executed.
@@ -49,11 +50,13 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
+        // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
         if let Some(rejection) = self.budget.rejection() {
             self.result_builder.push_outcome(rejection);
             return Ok(());
         }
         let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
+        // `parse_batch` has checked that the value starts with a request id.
         let (&request_id, value) = command.value.split_first_chunk().expect("verified");
         let mut state = self.load_lock_state(name, revision)?;
         let held_by_request = state
@@ -81,6 +84,7 @@ impl Executor<'_> {
                     .push_outcome(Outcome::number(token as i64));
             }
             (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
+            // A lock command acquires the free lock.
             _ if state.revision_and_expiry.is_none() && is_next => {
                 self.open_batch.overlay.put(name, revision, value);
                 self.open_batch.overlay.last_write().expires_at = expires_at;
@@ -97,8 +101,8 @@ impl Executor<'_> {
     }
 
     /// Adds the request to the queue, or extends its expiry time if it is already waiting. The
-    /// command's result is the position in the change log (the stream that serves watches) from
-    /// which the client watches for `LOCK_AVAILABLE`.
+    /// command's result is the current position of the change log, the stream that serves watches.
+    /// The client watches from there for a `LOCK_AVAILABLE` event.
     fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
         let count = state.waiters.len();
         match state
@@ -113,7 +117,8 @@ impl Executor<'_> {
         self.return_change_log_position();
     }
 
-    /// Loads the state of a lock, and drops an expired holder and expired waiters.
+    /// Loads the state of a lock, and drops expired waiters. If the lock's key has expired, deletes
+    /// it at `revision`.
     pub(in crate::store) fn load_lock_state(
         &mut self,
         name: &[u8],
@@ -127,6 +132,7 @@ impl Executor<'_> {
             let (&request_id, number) = slot.split_first_chunk()?;
             Some((request_id, split_u64(number)?.0))
         });
+        // The stored holder is stale if the key has since expired or been overwritten.
         let holder = slots.next().filter(|(_, token)| {
             revision_and_expiry.is_some_and(|(revision, _)| revision == *token)
         });
@@ -139,12 +145,18 @@ impl Executor<'_> {
         })
     }
 
-    /// Stores the lock's state in its timer, which is due when the key or the first waiter expires.
-    /// If the lock is free, notifies the first waiter through the change log.
+    /// Stores the lock's state in its timer row, which is due when the key or the first waiter
+    /// expires. (The `timers` methods take the due time in place of a revision.) If the lock is
+    /// free, notifies the first waiter through the change log.
     pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
         let first_waiter = state.waiters.first();
         if let (None, Some((request_id, _))) = (state.revision_and_expiry, first_waiter) {
-            self.emit_event(change::LOCK_AVAILABLE, 0, request_id, &[]);
+            self.emit_event(
+                change::LOCK_AVAILABLE,
+                /* revision */ 0,
+                request_id,
+                &[],
+            );
         }
         let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
         let due = first_waiter.map_or(expires_at, |(_, waiter_expiry)| {

@@ -1,6 +1,7 @@
 //! Key lookup during command execution. A key's value is its latest write in the *overlay*, the
 //! in-memory writes that are not in RocksDB yet, or else its row in RocksDB. Reads are charged to
-//! the cost budget of the current record (Raft log entry); see `cost.rs`.
+//! the *cost budget*, a deterministic limit on the work of one record (Raft log entry); see
+//! `cost.rs`. A *keyspace* is the number that prefixes a group's RocksDB keys.
 
 use rocksdb::DBPinnableSlice;
 
@@ -18,6 +19,8 @@ pub(in crate::store) enum CurrentValue<'d> {
 }
 
 impl CurrentValue<'_> {
+    /// Returns the value with its revision and expiry time, whether it is in `overlay` or in
+    /// RocksDB.
     pub(in crate::store) fn stored<'s>(&'s self, overlay: &'s Overlay) -> Option<StoredValue<'s>> {
         match self {
             CurrentValue::Absent => None,
@@ -40,13 +43,14 @@ impl CurrentValue<'_> {
 }
 
 impl<'a> Executor<'a> {
-    /// Returns the current value of `key`. An expired key is absent. Fails with `Busy` if the
-    /// lookup would have to wait for the disk in `no_slowdown` mode, or for earlier writes to reach
-    /// RocksDB.
+    /// Returns the current value of `key`. An expired key is absent. Fails with `Busy`, as `fetch`
+    /// does.
     pub(in crate::store) fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let current = self.current_including_expired(key)?;
         match current.stored(&self.open_batch.overlay) {
             Some(stored) if stored.expires_at <= self.time => {
+                // The expired value was read too, but the caller cannot see its length to charge
+                // for it.
                 self.budget.charge(stored.bytes.len());
                 Ok(CurrentValue::Absent)
             }
@@ -66,8 +70,8 @@ impl<'a> Executor<'a> {
         )
     }
 
-    /// Returns the timer row of `key`, which schedules its expiry. Pass `open_batch.timers` as the
-    /// overlay to the methods of the result.
+    /// Returns the timer row of `key`, which schedules its expiry. To read the returned
+    /// `CurrentValue`, pass `open_batch.timers` as its `overlay` argument.
     pub(in crate::store) fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
         let overlay_position = self.open_batch.timers.find(key);
         self.fetch(
@@ -78,7 +82,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
-    /// from RocksDB.
+    /// from RocksDB. Fails with `Busy`, so that the record is retried, if RocksDB is not up to date
+    /// or the read cannot be done without blocking in `no_slowdown` mode.
     pub(in crate::store) fn fetch(
         &mut self,
         overlay_position: Option<usize>,
@@ -86,11 +91,13 @@ impl<'a> Executor<'a> {
         key: &[u8],
     ) -> Result<CurrentValue<'a>, StoreError> {
         if self.context.mode.no_slowdown {
+            // A thread that must not block may do only a small amount of work.
             self.budget.check_inline()?;
         }
         if let Some(position) = overlay_position {
             return Ok(CurrentValue::InOverlay(position));
         }
+        // Earlier writes have left the overlay, but have not reached RocksDB yet.
         if self.context.has_unwritten_batch {
             return Err(StoreError::Busy);
         }

@@ -51,8 +51,8 @@ pub(in crate::store) struct Write {
     pub(in crate::store) value: Value,
     /// The log time (replicated clock) at which the key expires, or `NEVER`.
     pub(in crate::store) expires_at: u64,
-    /// The cause that is reported to watchers (see `change_log::cause`). Zero for an ordinary
-    /// write.
+    /// Why the key changed, as reported to watchers: zero for an ordinary write, or else expiry or
+    /// a Redis command (see `change_log::cause`).
     pub(in crate::store) cause: u8,
     /// True if only the TTL changed.
     pub(in crate::store) is_touch: bool,
@@ -99,7 +99,8 @@ impl Overlay {
         self.push(key, revision, Value::Absent);
     }
 
-    /// Puts the concatenation of `existing` and `suffix`.
+    /// Writes `existing + suffix` as the value of `key`. This is an append to a value that is in
+    /// RocksDB.
     pub(in crate::store) fn put_concatenated(
         &mut self,
         key: &[u8],
@@ -114,8 +115,9 @@ impl Overlay {
     /// Appends `suffix` to the value of the write at `position`, which must be the last write of
     /// `key`.
     ///
-    /// A buffer grows in place, and older writes refer only to a prefix of it. Any bytes beyond the
-    /// last write's length come from an undone append, and are dropped here.
+    /// Repeated appends share one buffer, which grows in place: each write's `length` says how much
+    /// of it is that write's value. Any bytes beyond the last write's length come from an undone
+    /// append, and are dropped here.
     pub(in crate::store) fn put_appended(
         &mut self,
         key: &[u8],
@@ -191,8 +193,8 @@ impl Overlay {
         })
     }
 
-    /// Returns the approximate memory use, which is at least the size of the resulting
-    /// `WriteBatch`. Appends to one value share its bytes.
+    /// Returns the approximate memory use, which is at least the size of the resulting RocksDB
+    /// `WriteBatch`. A buffer that several appends share is counted once.
     pub(in crate::store) fn memory_bytes(&self) -> usize {
         self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_OVERHEAD_BYTES
     }
@@ -240,6 +242,7 @@ impl Overlay {
         self.indexed_count = self.writes.len();
     }
 
+    /// Like `find`, but considers only the writes that are already indexed.
     fn lookup(&self, key: &[u8]) -> Option<usize> {
         let mut position = *self.index.get(&hash(key))?;
         while position != NO_WRITE {

@@ -20,8 +20,9 @@ use crate::store::watch::change_log::change;
 
 /// The fixed cost of reading or writing a key, expressed in bytes.
 const KEY_COST: usize = 256;
+/// The fixed cost of publishing a pub/sub message, expressed in bytes.
 const MESSAGE_COST: usize = 1024;
-/// The limit on prefixes in an ACL scope. Further prefixes are ignored.
+/// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
@@ -48,20 +49,21 @@ impl AclScope<'_> {
     }
 }
 
-/// How the request ended. It is returned in the `revision` field of the result.
+/// How the request ended. Its number is returned in place of a revision in the command's result.
 enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
-    /// Rolled back, because the request used a key that it had not declared in a sub-command, and
-    /// that is locked or in another shard. The result's value is that key, so that the retry can
-    /// declare it.
+    /// Rolled back, because the request used an undeclared key that is locked or in another shard.
+    /// (A request *declares* a key by naming it in a sub-command, so that it is made available
+    /// first.) The result's value is that key, so that the retry can declare it.
     KeyInaccessible,
 }
 
 impl Executor<'_> {
-    /// Executes a Redis command, and consumes its sub-commands (declared and watched keys) from
-    /// `sub_commands`.
+    /// Executes a Redis request, and consumes its sub-commands from `sub_commands`. They name the
+    /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
+    /// `command.key` is any one key of the request, and is used for routing.
     pub(in crate::store) fn execute_redis(
         &mut self,
         command: &Command<'_>,
@@ -77,6 +79,7 @@ impl Executor<'_> {
             return Ok(());
         }
         let savepoint = self.open_batch.key_savepoint();
+        // The list holds the readable and the writable scope, if any, and then the Redis commands.
         let mut list = list_items(command.value);
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
@@ -110,9 +113,9 @@ impl Executor<'_> {
         let (status, bytes) = match result {
             Ok(result) => {
                 let key_range = &self.context.descriptor.key_range;
-                // Messages reach subscribers as watch events, and watchers see only events whose
-                // key is in this group's range. The fallback is the range's first valid (non-empty)
-                // key.
+                // Pub/sub messages reach subscribers as events in the change log, the stream that
+                // serves watches. Each event needs a key in this group's range. If `command.key` is
+                // outside it, use the range's start, or `[0]` if the start is empty.
                 let key = if key_range.contains(command.key) {
                     command.key
                 } else {
@@ -145,6 +148,8 @@ fn run_commands<'c>(
 ) -> Result<(RedisStatus, Vec<u8>), &'static str> {
     let mut has_changed = false;
     for watched_key in watched {
+        // The token encodes the key's revision and expiry time. A key that cannot be read counts as
+        // changed.
         has_changed |= !request
             .watch_token(watched_key.key)
             .is_ok_and(|token| token == watched_key.value);
@@ -155,6 +160,7 @@ fn run_commands<'c>(
         RedisStatus::Done
     };
     let mut replies = Vec::new();
+    // Without `IF_UNCHANGED`, the commands still run, and the status only reports the change.
     if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
         return Ok((status, replies));
     }
@@ -195,12 +201,13 @@ struct ExecutorKeyAccess<'b, 'a> {
     writable: AclScope<'b>,
     revision: u64,
     messages: Vec<Vec<u8>>,
-    /// The fixed cost of a message. It includes the command's key, which the change log stores with
-    /// each message.
+    /// `MESSAGE_COST` plus the length of `command.key`, which the change log stores with each
+    /// message.
     message_cost: usize,
     inaccessible_key: Option<Vec<u8>>,
-    /// A local error, which must not become the command's result, or replicas would diverge (safety
-    /// rule 6). The log entry is executed again, or the group stops applying its log.
+    /// An error of this replica, such as a RocksDB error. It must not become the command's result,
+    /// or replicas would diverge (safety rule 6 in docs/design-safety.md). The log entry is
+    /// executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
 }
 
@@ -223,6 +230,7 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
         Err(RedisError::Abort(""))
     }
 
+    /// Labels the last write with `event`, for Redis keyspace notifications.
     fn set_cause(&mut self, event: Event) {
         self.executor.open_batch.overlay.last_write().cause = event as u8;
     }
@@ -266,30 +274,37 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
             [&prefix[..index], &[prefix[index] + 1]].concat()
         });
         let key_range = &self.executor.context.descriptor.key_range;
+        // Abort unless this shard has all keys with the prefix. A `system` range has only cluster
+        // metadata.
         if key_range.system || !key_range.covers(prefix, &end) {
             let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
                 && !key_range.contains_client_key(prefix);
-            // The request is retried in that shard.
+            // If the prefix itself belongs to another shard, report it, so that the request is
+            // retried there.
             self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
             return Err(CROSS_SHARD_LISTING);
         }
-        if self
-            .executor
-            .open_batch
-            .txn_locks
-            .blocks_range(prefix, &end, u64::MAX)
-        {
+        if self.executor.open_batch.txn_locks.blocks_range(
+            prefix,
+            &end,
+            /* locks of any revision */ u64::MAX,
+        ) {
             return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
+        // `Some` is a rejection: this log entry has used up its scans or its cost budget.
         if self.executor.budget.begin_range_scan().is_some() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
             ));
         }
-        self.with_executor(|executor| executor.list_keys(prefix, &end, None, false))?
-            .ok_or(BUDGET_EXCEEDED)
+        self.with_executor(|executor| {
+            executor.list_keys(
+                prefix, &end, /* limit */ None, /* from_end */ false,
+            )
+        })?
+        .ok_or(BUDGET_EXCEEDED)
     }
 
     fn put(
@@ -339,6 +354,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
         self.executor.budget.charge(bytes);
+        // On a thread that must not block, expensive work fails with `Busy` and is retried
+        // elsewhere.
         if self.executor.context.mode.no_slowdown {
             self.with_executor(|executor| executor.budget.check_inline_redis())?;
         }

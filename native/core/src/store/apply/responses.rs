@@ -1,7 +1,9 @@
 //! Encodes the `ResultBatch` for a client batch (the commands that one client sent together) that
-//! was applied, rejected or recognized as a retry. `proto/command.fbs` describes the statuses.
-//! `last_sequence` is the last sequence number that the client's session has applied, or zero
-//! without a session.
+//! was applied, rejected or recognized as a retry. Nothing is encoded unless the caller of
+//! `Store::execute` set `wants_results`. `proto/command.fbs` describes the statuses.
+//!
+//! A *session* numbers a client's batches, so that retries are applied once. `last_sequence` is the
+//! number of its last applied batch, or zero without a session.
 
 use rocksdb::ReadOptions;
 
@@ -15,9 +17,12 @@ use crate::store::encode::{ResultBatchHeader, write_result_batch};
 pub(in crate::store) const STATUS_APPLIED: u8 = 0;
 pub(in crate::store) const STATUS_UNKNOWN_SESSION: u8 = 1;
 pub(in crate::store) const STATUS_SEQUENCE_GAP: u8 = 2;
+/// The batch was applied earlier, but its results are no longer stored.
 pub(in crate::store) const STATUS_RESULTS_DISCARDED: u8 = 3;
+/// The batch lacks the secret with which its session was registered.
 pub(in crate::store) const STATUS_WRONG_SECRET: u8 = 4;
-/// Another group serves some of the keys, or the batch's `system` flag does not match this group.
+/// Another group serves some of the keys, or the batch addresses cluster metadata (`system`) in a
+/// group of client keys, or the reverse.
 pub(in crate::store) const STATUS_WRONG_SHARD: u8 = 5;
 /// Some keys are locked by a cross-shard transaction, or a cross-shard batch needs keys of other
 /// shards that were not copied to this one first.
@@ -32,6 +37,7 @@ impl<'a> Executor<'a> {
         last_sequence: u64,
     ) {
         if self.context.mode.wants_results {
+            // Mark which commands are blocked, so that the client can resend the others at once.
             let blocked_commands = (status == STATUS_BLOCKED)
                 .then(|| self.open_batch.txn_locks.blocked_command_results(batch));
             write_result_batch(
@@ -63,6 +69,9 @@ impl<'a> Executor<'a> {
                 count: batch.count,
                 last_sequence,
             };
+            // The results of plain puts and deletes follow from `first_revision`, and are not sent.
+            // Otherwise, `results` has a fixed-size header per command, and `data` has their
+            // values.
             let (results, data) = if batch.has_implied_results {
                 (&[][..], &[][..])
             } else {
@@ -84,11 +93,13 @@ impl<'a> Executor<'a> {
             write_result_batch(out, header, &[], &[]);
             return Ok(());
         }
+        // The results of a recent batch are still in memory.
         if let Some(stored) = self.open_batch.staged_sessions.staged_results(batch) {
             let (results, data) = decode_stored_results(stored)?;
             write_result_batch(out, header, results, data);
             return Ok(());
         }
+        // The results may be on their way to RocksDB. The caller retries after `Busy`.
         if self.context.has_unwritten_batch {
             return Err(StoreError::Busy);
         }
@@ -103,6 +114,7 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    /// Returns the options for RocksDB reads. In `no_slowdown` mode, they do not allow disk I/O.
     pub(in crate::store) fn read_options(&self) -> &'a ReadOptions {
         let database = self.context.database;
         if self.context.mode.no_slowdown {

@@ -1,6 +1,6 @@
 //! Collects the results of one client batch (the commands that one client sent together) during
 //! execution. `proto/command.fbs` describes the `CommandResult` layout, statuses and flags. A
-//! *record* is the Raft log entry that holds the batch.
+//! *record* is the Raft log entry that holds the batch. An *entry* is a key's revision and value.
 
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::store::encode::RESULT_BYTES;
@@ -10,18 +10,21 @@ pub(in crate::store) const CONDITION_FAILED: u8 = 1;
 pub(in crate::store) const NOT_A_NUMBER: u8 = 2;
 pub(in crate::store) const OVER_LIMIT: u8 = 3;
 /// The command was not executed, but may succeed in a later record. The usual cause is that this
-/// record has used up its cost budget.
+/// record has reached its limit on work (see `cost.rs`).
 pub(in crate::store) const RETRY_LATER: u8 = 4;
 
+/// Flag: the result has an entry.
 const PRESENT: u8 = 1;
+/// Flag: the result is a failed condition of the preceding transaction.
 const IS_CONDITION: u8 = 2;
 const VALUE_OMITTED: u8 = 4;
 
 /// The limit on value bytes returned by one record. Values beyond it are omitted.
 ///
-/// Batches with and without a session are counted separately. Every replica stores the results of
-/// session batches, so they must be identical everywhere. They therefore must not depend on the
-/// other batches, for which only some replicas produce results.
+/// The limit applies separately to batches with and without a client session. Every replica stores
+/// the results of a session's batches to answer retries, so those results must be identical
+/// everywhere. Batches without a session produce results only on some replicas, so a shared count
+/// would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The status and numeric result of an operation.
@@ -56,7 +59,8 @@ pub(in crate::store) struct ResultBuilder {
     data: Vec<u8>,
     data_bytes_max: usize,
     has_session: bool,
-    /// The value bytes that the current record has returned, indexed by `has_session`.
+    /// The value bytes that the current record has returned to batches without a session (index 0)
+    /// and with one (index 1).
     record_value_bytes: [usize; 2],
 }
 
@@ -91,14 +95,22 @@ impl ResultBuilder {
 
     pub(in crate::store) fn push_outcome(&mut self, outcome: Outcome) {
         if self.is_enabled {
-            self.push(outcome.status, 0, 0, 0, 0, outcome.number);
+            let (flags, count, value_length, revision) = (0, 0, 0, 0);
+            self.push(
+                outcome.status,
+                flags,
+                count,
+                value_length,
+                revision,
+                outcome.number,
+            );
         }
     }
 
     /// Adds a successful result that carries a revision and a value, such as the entry that a put
     /// replaced.
     pub(in crate::store) fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
-        self.push_entry_result(OK, 0, 0, entry);
+        self.push_entry_result(OK, /* flags */ 0, /* count */ 0, entry);
     }
 
     /// Adds a placeholder result for a transaction, and returns its offset for
@@ -117,7 +129,8 @@ impl ResultBuilder {
         self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
     }
 
-    /// Removes the failed conditions of the transaction at `offset`.
+    /// Removes the failed conditions of the transaction at `offset`. `data_length` is the length
+    /// that `data` had when the transaction began.
     pub(in crate::store) fn discard_conditions(&mut self, offset: usize, data_length: usize) {
         if self.is_enabled {
             self.results.truncate(offset + RESULT_BYTES);
@@ -125,6 +138,8 @@ impl ResultBuilder {
         }
     }
 
+    /// Fills in the `status`, `count` and `number` of the placeholder at `offset` (see `push` for
+    /// the layout).
     pub(in crate::store) fn finish_transaction(
         &mut self,
         offset: usize,
@@ -149,7 +164,8 @@ impl ResultBuilder {
             return;
         }
         let Some((revision, value)) = entry else {
-            return self.push(status, flags, count, 0, 0, 0);
+            let (value_length, revision, number) = (0, 0, 0);
+            return self.push(status, flags, count, value_length, revision, number);
         };
         let spent = &mut self.record_value_bytes[usize::from(self.has_session)];
         let fits = self.data.len() + value.len() <= self.data_bytes_max
@@ -159,10 +175,18 @@ impl ResultBuilder {
             *spent += value.len();
             self.data.extend_from_slice(value);
         }
-        self.push(status, flags, count, value.len() as u32, revision, 0);
+        self.push(
+            status,
+            flags,
+            count,
+            value.len() as u32,
+            revision,
+            /* number */ 0,
+        );
     }
 
-    /// Encodes a `CommandResult` as defined in `proto/command.fbs`.
+    /// Encodes a `CommandResult`. For a failed transaction, `count` is the number of failed
+    /// conditions that follow. For a failed condition, it is that condition's index.
     fn push(
         &mut self,
         status: u8,

@@ -1,12 +1,14 @@
 //! The client sessions of one Raft group, which make a retried batch of commands apply exactly once
-//! (Raft thesis, §6.3). The table is held in memory, and written atomically with the data.
+//! (Raft thesis, §6.3). The table is held in memory, and written to RocksDB atomically with the
+//! keys that the commands wrote.
 //!
-//! A session's id is the revision of its registration. Ids can be guessed, so each batch must also
-//! carry the secret that was registered.
+//! Every command has a *revision*, a number that grows with each command of the group. A session's
+//! id is the revision of the command that registered it. Ids can be guessed, so each batch must
+//! also carry the secret that was registered.
 //!
 //! For each batch whose response the client has not acknowledged, the table holds the revision of
-//! its first command. That is enough to answer a retry of plain puts and deletes. Other results are
-//! stored in RocksDB, and are read when a retry arrives.
+//! its first command. That is enough to answer a retry of plain puts and deletes, which return only
+//! their revisions. Other results are stored in RocksDB, and are read when a retry arrives.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
@@ -40,6 +42,7 @@ pub(in crate::store) enum ResultLocation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct AppliedBatch {
     pub(in crate::store) first_revision: u64,
+    /// The number of commands.
     pub(in crate::store) count: u32,
     pub(in crate::store) location: ResultLocation,
 }
@@ -58,8 +61,8 @@ pub(in crate::store) struct Session {
     pub(in crate::store) window: VecDeque<AppliedBatch>,
 }
 
-/// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, with the key bytes 0
-/// to 15.
+/// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, under the fixed key
+/// `00 01 … 0f`.
 ///
 /// Backups contain sessions and are available to clients, so they must not reveal the secrets.
 pub(in crate::store) fn hash_secret(secret: u64) -> u64 {
@@ -89,11 +92,13 @@ impl Session {
 #[derive(Default)]
 pub(in crate::store) struct SessionTable {
     pub(in crate::store) sessions: FxHashMap<u64, Session>,
-    /// Maps `last_used` to the session id. The first session is evicted when the table is full.
+    /// Maps `last_used` to the session id. The least recently used session is evicted when the
+    /// table is full.
     pub(in crate::store) by_last_used: BTreeMap<u64, u64>,
 }
 
 impl SessionTable {
+    /// Loads the sessions of the group whose RocksDB keys have the numeric prefix `keyspace`.
     pub(in crate::store) fn load(
         database: &Database,
         keyspace: u32,
@@ -125,8 +130,8 @@ impl SessionTable {
         Ok(table)
     }
 
-    /// Merges in the session changes of executed log entries, just before they are written to
-    /// RocksDB.
+    /// Merges in the *staged* sessions, those that log entries have changed since the last write to
+    /// RocksDB. Called just before the next write.
     pub(in crate::store) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
         for staged in staged_sessions {
             if let Some(old) = self.sessions.get(&staged.id) {
@@ -149,7 +154,8 @@ impl SessionTable {
     }
 }
 
-/// Encodes the value of a session row. Numbers are little-endian.
+/// Encodes the value of a session row, from the session's state in the table (`committed`, `None`
+/// if it is new) and the later changes in `staged`. Numbers are little-endian.
 ///
 /// ```text
 /// 0             1             9          17             25          33

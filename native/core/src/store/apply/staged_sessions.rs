@@ -1,7 +1,8 @@
-//! Changes to client sessions (see `sessions.rs`) that are not yet being written to RocksDB. They
-//! belong to the group's *open apply batch*, the in-memory effects of its executed log entries.
-//! They are layered over the `SessionTable`, and committed to it when the apply batch closes. An
-//! unqualified *batch* is the commands that one client sent together.
+//! Changes to client sessions (see `sessions.rs`) since the last write to RocksDB began. These
+//! *staged* changes belong to the group's *open apply batch*, the in-memory effects of its executed
+//! log entries. They are layered over the `SessionTable`, and merged into it (*committed*, not in
+//! the Raft sense) when the apply batch closes in order to be written. An unqualified *batch* is
+//! the commands that one client sent together.
 
 use rustc_hash::FxHashMap;
 
@@ -22,8 +23,11 @@ pub(in crate::store) struct StagedSession {
     last_changed_in_call: u64,
     pub(in crate::store) secret_hash: u64,
     pub(in crate::store) evicted: bool,
+    /// The sequence number of the last applied batch.
     pub(in crate::store) sequence: u64,
+    /// The client has received the results of all batches up to this sequence number.
     pub(in crate::store) acknowledged: u64,
+    /// The first revision of the last batch that used the session.
     pub(in crate::store) last_used: u64,
     /// The batches applied after those that the `SessionTable` has for this session.
     pub(in crate::store) added: Vec<AppliedBatch>,
@@ -41,8 +45,8 @@ pub(in crate::store) enum Admission {
     WrongSecret,
     /// An earlier batch is missing.
     SequenceGap,
-    /// The batch is next in sequence, but its keys are unavailable. It is rejected with this
-    /// status, and does not consume its sequence number.
+    /// The batch is next in sequence, but its keys are locked or in another shard. It is rejected
+    /// with this status, and does not consume its sequence number.
     Rejected(u8),
     /// The batch is next in sequence. Execute it, then call `record_applied`.
     Apply,
@@ -59,21 +63,22 @@ pub(in crate::store) struct StagedSessions {
     /// Maps a session id to its index in `staged`.
     by_id: FxHashMap<u64, u32>,
     live_count: usize,
-    /// The search for a session to evict resumes at this `last_used` value. All older sessions of
-    /// the table are already in `staged`.
+    /// The search of the table for a session to evict resumes at this `last_used` value. All older
+    /// sessions of the table are already in `staged`.
     eviction_cursor: u64,
     undo_log: UndoLog,
 }
 
-/// The information needed to undo the current `Store::execute` call if it fails.
+/// The information needed to undo the current *call* of `Store::execute` if it fails. One apply
+/// batch spans many calls.
 #[derive(Default)]
 struct UndoLog {
     call_number: u64,
     staged_count: usize,
     live_count: usize,
     eviction_cursor: u64,
-    /// The prior state of sessions that earlier calls staged, with their index in `staged`. Each
-    /// appears once.
+    /// The state at the start of this call of each session that was already staged and that this
+    /// call changed, with its index in `staged`.
     saved: Vec<(u32, SavedSession)>,
 }
 
@@ -148,8 +153,9 @@ impl StagedSessions {
     /// Creates a session whose id is the revision of its registration. If the table is full, evicts
     /// the least recently used session.
     ///
-    /// Eviction depends only on the log: `last_used` is a revision, and every staged session was
-    /// used later than every unstaged one.
+    /// All replicas evict the same session, although they stage different ones. Every staged
+    /// session was used later than every unstaged one, so trying the unstaged ones first still
+    /// finds the lowest `last_used`, which depends only on the log.
     pub(in crate::store) fn register(
         &mut self,
         table: &SessionTable,
@@ -177,6 +183,7 @@ impl StagedSessions {
                 self.insert(id, table.sessions.get(&id)).evicted = true;
             }
             None => {
+                // Every session is staged.
                 self.eviction_cursor = u64::MAX;
                 let candidates = (0..)
                     .zip(&self.staged)
@@ -237,10 +244,12 @@ impl StagedSessions {
     //          only their hashes (`hash_secret`).
     // Tested:  tests/store/sessions.rs; test/server/idempotency.test.ts.
     /// Decides whether to execute a batch, and marks its session as used. Also returns the
-    /// session's last applied sequence number after this batch.
+    /// session's last applied sequence number after this batch, or zero if the session is unknown
+    /// or the secret is wrong.
     ///
-    /// `rejection_status` is checked last, so a duplicate is reported as applied even if its keys
-    /// have since moved or been locked.
+    /// `rejection_status` returns a status if the batch's keys are locked or in another shard. It
+    /// is called last, so a duplicate is reported as applied even if its keys have since moved or
+    /// been locked.
     pub(in crate::store) fn admit(
         &mut self,
         table: &SessionTable,
@@ -316,8 +325,8 @@ impl StagedSessions {
             .map(|(_, bytes)| &bytes[..])
     }
 
-    /// Adds the writes for all staged sessions and their stored results to `write_batch`, then
-    /// commits the sessions to `table`.
+    /// Adds the writes for all staged sessions and their stored results to `write_batch`, under the
+    /// RocksDB key prefix `keyspace`. Then commits the sessions to `table`.
     pub(in crate::store) fn close(
         mut self,
         table: &mut SessionTable,

@@ -9,7 +9,7 @@ use crate::store::StoreError;
 
 impl Executor<'_> {
     /// Executes a transaction, and consumes its conditions and operations from `sub_commands`. If
-    /// an operation fails, the result's number is that operation's index.
+    /// an operation fails, the `number` field of the result is that operation's index.
     pub(in crate::store) fn transact(
         &mut self,
         command: &Command<'_>,
@@ -28,6 +28,7 @@ impl Executor<'_> {
             .take(command.sub_command_count as usize)
         {
             if sub_command.is_condition() {
+                // Stop reading once the cost budget, the limit on a log entry's work, is used up.
                 outcome = self.budget.rejection().unwrap_or(outcome);
                 if outcome.status == OK {
                     failed_count +=
@@ -36,6 +37,7 @@ impl Executor<'_> {
                 }
             } else if failed_count == 0 && outcome.status == OK {
                 outcome = self.execute_operation(&sub_command, revision)?;
+                // The operation's index, in case it failed.
                 outcome.number = operation_count;
                 operation_count += 1;
             }
@@ -43,12 +45,14 @@ impl Executor<'_> {
         if failed_count > 0 && outcome.status == OK {
             outcome = Outcome::rejected(CONDITION_FAILED);
         } else if failed_count > 0 {
-            // The cost budget (see `cost.rs`) ran out before all conditions were checked.
+            // The cost budget ran out before all conditions were checked, so the list of failed
+            // ones is incomplete. Report only the budget's rejection.
             self.result_builder
                 .discard_conditions(result_offset, data_length);
             failed_count = 0;
         }
         if outcome.status == OK {
+            // Clears the operation index in `outcome.number`.
             outcome = Outcome::DONE;
         } else {
             self.open_batch.rollback_keys(savepoint);
@@ -58,7 +62,7 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Checks one condition. If it fails, adds a result with the key's current entry.
+    /// Checks one condition. If it fails, adds a result with the key's current revision and value.
     fn condition_holds(
         &mut self,
         condition: &Command<'_>,

@@ -1,10 +1,11 @@
 //! The RocksDB row that holds the cluster's user accounts. `ts/kv` defines its contents; the store
 //! treats it as bytes with a revision.
 //!
-//! Other cluster metadata (the system keys) is stored as the data of group 1, after the first split
-//! has moved all client keys out of that group. This row is instead stored next to the group's
-//! sessions. It can therefore exist before the first split, stays with the parent in every split,
-//! and appears in no key range and no watch.
+//! A cluster starts as one shard, group 1. Its first split moves all client keys to a new group,
+//! and only then can group 1 hold cluster metadata as ordinary keys. User accounts are needed
+//! earlier, so this row is stored under the RocksDB key prefix of group 1's client sessions
+//! (`session_keyspace`). It therefore stays in group 1 in every split, and is invisible to ordinary
+//! range scans and watches.
 
 use super::executor::Executor;
 use super::results::Outcome;
@@ -15,16 +16,18 @@ use crate::store::encode::ScanPageWriter;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
 impl Executor<'_> {
-    /// Replaces the row if its revision equals `command.number`. The result is 1 if the row was
-    /// replaced, and 0 otherwise.
+    /// Replaces the row if its revision (0 if it is absent) equals `command.number`. The result is
+    /// 1 if the row was replaced, and 0 otherwise.
     pub(in crate::store) fn replace_users(
         &mut self,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
+        // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
         if let Some(rejection) = self.budget.rejection() {
             return Ok(rejection);
         }
+        // A write that is still in memory takes precedence over the row in RocksDB.
         let overlay_position = self.open_batch.users.find(USERS_KEY);
         let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
         let current = self.fetch(overlay_position, prefix, USERS_KEY)?;
@@ -40,7 +43,7 @@ impl Executor<'_> {
     }
 }
 
-/// Returns a scan page that holds the users row, or an empty page if there is none.
+/// Answers a scan that explicitly asks for the users row. The page is empty if there is no row.
 pub(in crate::store) fn users_page(
     snapshot: &ReadSnapshot,
     keys_only: bool,

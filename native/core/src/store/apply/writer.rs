@@ -1,6 +1,9 @@
 //! The second step of applying log entries. The first step (`Store::execute`) collects each group's
 //! effects in memory, in its *open apply batch*. This step *closes* the apply batches of several
 //! groups, writes them to RocksDB as one write batch, and *publishes* the new state to readers.
+//!
+//! An *overlay* is an in-memory list of writes. A group's *descriptor* holds its key range, its
+//! transaction locks and its *keyspaces*, the numeric prefixes of its RocksDB keys.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,12 +35,14 @@ pub(in crate::store) struct ClosedBatch {
     pub(in crate::store) group: u32,
     pub(in crate::store) applied: AppliedPosition,
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
-    /// Set if the apply batch ends with a shard split.
+    /// Set if the apply batch ends with a shard split. Says whether the keys that leave this group
+    /// form a new group on this node, or are deleted.
     pub(in crate::store) split_off: Option<SplitOff>,
     /// The initial change log (the stream that serves watches) of the group that the split creates,
     /// if any.
     child_change_log: ChangeLog,
-    /// The writes to expiry timers, which are added to the `ExpiryIndex` after the write.
+    /// The writes to the timer rows that schedule key expiry. They are added to the `ExpiryIndex`
+    /// after the write.
     timers: Overlay,
 }
 
@@ -57,9 +62,10 @@ impl Store {
     /// Writes everything that these groups executed before the call, in one write batch. Concurrent
     /// calls are serialized.
     ///
-    /// A write can fail with a disk error, or with `Busy` if `no_slowdown` is set. The apply
-    /// batches then stay closed, and the next call for any group retries them. They cannot be
-    /// discarded, because their results may already have been sent.
+    /// A write can fail with a disk error, or with `Busy` if `no_slowdown` is set and RocksDB would
+    /// stall. The apply batches then stay closed, and the next call for any group retries them
+    /// first. They cannot be discarded, because their results may already have been sent to
+    /// clients.
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         self.write_closed(writer, no_slowdown)?;
@@ -83,6 +89,7 @@ impl Store {
             }
             let mut open_batch = std::mem::take(&mut state.open_batch);
             let (old_descriptor, applied) = (state.descriptor.clone(), open_batch.applied);
+            // The lock table is copy-on-write, so a different pointer means that it has changed.
             if !Arc::ptr_eq(&open_batch.txn_locks, &old_descriptor.txn_locks) {
                 state.descriptor = RangeDescriptor::clone(&old_descriptor)
                     .with_txn_locks(open_batch.txn_locks.clone());
@@ -182,6 +189,7 @@ impl Store {
             visible_from,
             groups: closed.iter().map(ClosedBatch::progress).collect(),
         });
+        // Invalidates the cached rows of these keys.
         self.row_cache.record_writes(batch.hashes(), visible_from);
         let result = self.database.write(batch.finish(), no_slowdown);
         if result.is_err() {
@@ -210,6 +218,8 @@ impl Store {
                     .lock()
                     .on_apply_batch_written(&closed.timers)
             });
+            // `earliest_due` is `NEVER` if the group has no timers. Otherwise, a split may have
+            // moved some of them to the child.
             if let Some(slot) = slot.filter(|_| closed.split_off.is_some() && earliest_due != NEVER)
             {
                 slot.expiry_index

@@ -68,8 +68,8 @@ impl Database {
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
             compaction_urgency,
-            write_options: write_options(false),
-            write_no_slowdown: write_options(true),
+            write_options: write_options(/* no_slowdown */ false),
+            write_no_slowdown: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
             cache_only_options: read_options_for_tier(ReadTier::BlockCache),
             flushed_only_options: read_options_for_tier(ReadTier::Persisted),
@@ -80,8 +80,8 @@ impl Database {
         Ok(database)
     }
 
-    /// Makes the files accessible only to their owner. Called on open and on drop; in between,
-    /// `engine/file_reclaim.rs` does this for each new file.
+    /// Makes the files accessible only to their owner. Called on open and on drop. While the
+    /// database is open, `engine/file_reclaim.rs` does the same for each new file.
     fn restrict_permissions(&self) {
         if self.memory_disk.is_none() {
             sys::make_private(self.db.path());
@@ -106,7 +106,7 @@ impl Database {
                 }
                 let mut batch = WriteBatch::default();
                 batch.put(&key, [&FORMAT_VERSION.to_le_bytes(), identity].concat());
-                self.write(batch, false)
+                self.write(batch, /* no_slowdown */ false)
             }
             Some(stored) => match stored.split_first_chunk::<4>() {
                 Some((&format, _)) if u32::from_le_bytes(format) != FORMAT_VERSION => {
@@ -177,7 +177,8 @@ impl Database {
         Ok(rows.valid())
     }
 
-    /// Reads the results of an applied client batch, as stored by `StagedSessions`.
+    /// Reads the results that client session `id` stored for its batch number `sequence`, in order
+    /// to answer a retry. `keyspace` is the numeric key prefix of the group's sessions.
     pub(in crate::store) fn session_result(
         &self,
         keyspace: u32,
@@ -241,6 +242,7 @@ impl Database {
     }
 
     pub(in crate::store) fn unflushed_bytes(&self) -> u64 {
+        // An empty memtable still reports a nonzero size.
         match self.int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
             0 => 0,
             _ => self.int_property(properties::CUR_SIZE_ALL_MEM_TABLES),
@@ -256,7 +258,7 @@ impl Database {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
-    /// Returns the applied index that the group would have after a crash.
+    /// Returns the applied index that the Raft group would have after a crash.
     pub(in crate::store) fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
         let key = [&METADATA_PREFIX[..], &state_key(group)].concat();
         match self.db.get_pinned_opt(key, &self.flushed_only_options)? {
@@ -266,19 +268,20 @@ impl Database {
     }
 
     /// Deletes all rows of a keyspace (a numeric key prefix), and removes its table files
-    /// immediately. The keyspace must have no readers. Returns the same flag as `delete_rows`.
+    /// immediately. The keyspace must have no readers. Returns true if the caller should flush, as
+    /// `delete_rows` does.
     pub(in crate::store) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
         let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
         self.delete_rows(&begin, &end)
     }
 
-    /// Deletes the rows in `[begin, end)`. Existing read snapshots still see them. Returns true if
-    /// the range was large, in which case the caller should flush to reclaim its disk space.
+    /// Deletes the rows in `[begin, end)`. Existing RocksDB snapshots still see them. Returns true
+    /// if the range was large, in which case the caller should flush to reclaim its disk space.
     ///
-    /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one.
-    /// Many adjacent point deletions do (`DELETIONS_WINDOW`), so for a large range this also
-    /// deletes dummy keys.
+    /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one. A
+    /// run of `DELETIONS_WINDOW` point deletions does, once it is flushed. For a large range, this
+    /// method therefore also deletes that many dummy keys inside the range.
     pub(in crate::store) fn delete_rows(
         &self,
         begin: &[u8],
@@ -297,7 +300,7 @@ impl Database {
         if is_large {
             dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
         }
-        self.write(batch.finish(), false)?;
+        self.write(batch.finish(), /* no_slowdown */ false)?;
         Ok(is_large)
     }
 
@@ -329,7 +332,7 @@ pub(in crate::store) fn read_metadata_rows(db: &DB) -> Result<Vec<StoredRow>, St
 impl Drop for Database {
     /// Closes without flushing. The Raft log can restore the contents of the memtables.
     fn drop(&mut self) {
-        self.db.cancel_all_background_work(true);
+        self.db.cancel_all_background_work(/* wait */ true);
         self.restrict_permissions();
     }
 }

@@ -15,6 +15,7 @@ impl Store {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
     /// so do not call it on the JavaScript thread.
     pub fn refresh_flushed(&self) -> Result<(), StoreError> {
+        // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
         if version == self.checked_super_version.load(Ordering::Relaxed) {
             return Ok(());
@@ -24,6 +25,8 @@ impl Store {
         Ok(())
     }
 
+    /// Reads the flushed indexes from the table files, and copies them into `published`, the
+    /// in-memory group state that readers see.
     pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
         let groups: Vec<u32> = self.published.lock().unflushed.iter().copied().collect();
         for group in groups {
@@ -49,18 +52,21 @@ impl Store {
     /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
     /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
+        // Make the next `Store::digest` (a hash for comparing replicas) read the flushed rows.
         *self.cached_digest.lock() = None;
         self.deletions_since_flush.store(0, Ordering::Relaxed);
         self.flush_memtables()?;
         self.reload_flushed_indexes()
     }
 
-    /// Returns the bytes written since the last flush. The call is cheap.
+    /// Returns the bytes written since the last explicit flush. Flushes that RocksDB starts itself
+    /// do not reset this count. The call is cheap.
     pub fn written_bytes(&self) -> u64 {
         self.bytes_since_flush.load(Ordering::Relaxed)
     }
 
-    /// Returns an upper bound on the bytes that are written but not flushed.
+    /// Returns an upper bound on the bytes that are written but not flushed. Unlike
+    /// `written_bytes`, it also falls when RocksDB flushes by itself.
     pub fn unflushed_bytes(&self) -> u64 {
         self.written_bytes().min(self.database.unflushed_bytes())
     }

@@ -10,13 +10,14 @@ use super::options::StoreOptions;
 use crate::store::shard::group_state::{GroupState, read_group_states};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
 
-/// A summary of one group's flushed state.
+/// A summary of one Raft group's state, as far as it was flushed to disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredGroup {
     pub group: u32,
     pub key_range: KeyRange,
     pub applied: AppliedPosition,
     pub keys: u64,
+    /// The number of client sessions, which deduplicate retried writes.
     pub sessions: u64,
     /// The uncompressed size of keys and values.
     pub bytes: u64,
@@ -27,7 +28,7 @@ pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
     let mut options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
     options.create_if_missing(false);
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| ()));
-    let db = DB::open_for_read_only(&options, path, false)?;
+    let db = DB::open_for_read_only(&options, path, /* error_if_log_file_exists */ false)?;
     read_group_states(&db)?
         .into_iter()
         .map(|(group, state)| count_rows(&db, group, state))
@@ -40,6 +41,8 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         applied: state.applied,
         ..StoredGroup::default()
     };
+    // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other
+    // per-group rows, so sessions are recognized by their tag byte.
     let sessions = session_rows(state.session_keyspace);
     let data = data_rows(state.data_keyspace, &state.key_range);
     for (is_data, (from, end)) in [(false, sessions), (true, data)] {

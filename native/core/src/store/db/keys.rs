@@ -1,10 +1,11 @@
 //! The layout of RocksDB keys and values. The format is frozen: see docs/log-format.md, "State
 //! machine".
 //!
-//! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id, which separates
-//! the states of different groups, and an old state from the snapshot that replaces it. *Log time*
-//! is the replicated clock that each Raft entry carries. A *timer* schedules the expiry of a key,
-//! and the *change log* serves watches.
+//! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
+//! separate the states of different Raft groups, and also a group's old state from the snapshot
+//! that replaces it. *Log time* is the replicated clock that each Raft entry carries. A *timer*
+//! schedules the expiry of a key, and the *change log* serves watches. The kind *session* covers
+//! client sessions and all other rows that belong to a group as a whole.
 //!
 //! ```text
 //! key    | keyspace id u32 BE | kind u8 | suffix …
@@ -14,16 +15,17 @@
 //! kind         suffix (numbers are big-endian)   contents
 //! 1 metadata   "identity"                        format version, cluster and node
 //! (keyspace 0) "group" group u32                 keyspaces, key range and applied position
-//!              "installed" group u32             pending `LogBase`
-//!              "removed" group u32               tombstone
+//!              "installed" group u32             `LogBase`: where the Raft log must now begin
+//!              "removed" group u32               `Tombstone`: marks a removed replica
 //! 2 session    "b" or "l", lock id, chunk u32    cross-shard transaction lock (txn/lock_table.rs)
-//!              "h" session u64                   session
-//!              "r" session u64, sequence u64     stored results of one batch
-//!              "users"                           the cluster's users, as a value
-//!              "w"                               head of the change log
+//!              "h" session u64                   a client session
+//!              "r" session u64, sequence u64     the results of one client batch, for retries
+//!              "users"                           the cluster's user accounts, as a value (above)
+//!              "w"                               head of the change log, with its bounds
 //!              "x" page u64                      page of the change log
-//! 3 data       the client's key                  a value
-//! 4 timer      the client's key                  a version 1 value; its revision is the due time
+//! 3 data       the client's key                  a value (above)
+//! 4 timer      the client's key                  a version 1 value, with the due time stored in
+//!                                                its revision field
 //! ```
 
 use crate::command::limits;
@@ -105,12 +107,13 @@ pub(in crate::store) fn data_rows(data_keyspace: u32, key_range: &KeyRange) -> R
     range_rows(data_keyspace, &key_range.start, &key_range.end)
 }
 
-/// Returns the data rows for the client keys in `[first, end)`. An empty `end` is unbounded.
+/// Returns the range of the data rows for the client keys in `[first, end)`. An empty `end` is
+/// unbounded.
 pub(in crate::store) fn range_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
     row_range(data_keyspace, KIND_DATA, first, end)
 }
 
-/// Returns the timer rows for the client keys in `[first, end)`.
+/// Returns the range of the timer rows for the client keys in `[first, end)`.
 pub(in crate::store) fn timer_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
     row_range(data_keyspace, KIND_TIMER, first, end)
 }
@@ -165,7 +168,7 @@ pub(in crate::store) fn parse_state_key(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
-/// Returns the key suffix, after `METADATA_PREFIX`, of a group's pending `LogBase`.
+/// Returns the key suffix, after `METADATA_PREFIX`, of a group's `LogBase`.
 pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
     key[..9].copy_from_slice(&LOG_BASE_TAG);
@@ -173,7 +176,7 @@ pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
     key
 }
 
-/// Returns the group id if `key` is the full key of a pending `LogBase`.
+/// Returns the group id if `key` is the full key of a `LogBase`.
 pub(in crate::store) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
     let group = key
         .strip_prefix(&METADATA_PREFIX)?
@@ -231,6 +234,7 @@ pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         ] => is_valid_txn_lock_row(suffix, value),
         [KIND_SESSION, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
         [KIND_SESSION, CHANGE_LOG_PAGE_TAG, number @ ..] => {
+            // A page begins with a two-byte header.
             number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
         [KIND_SESSION, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),

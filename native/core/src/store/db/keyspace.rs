@@ -48,7 +48,8 @@ impl Keyspaces {
         self.register_existing(next.expect("keyspace ids are exhausted"))
     }
 
-    /// Queues rows for deletion. A whole keyspace supersedes its ranges that are already queued.
+    /// Queues rows for deletion. Queuing a whole keyspace drops any ranges of that keyspace from
+    /// the queue.
     pub(in crate::store) fn add_garbage(&mut self, garbage: Garbage) {
         if garbage.rows.is_none() {
             self.garbage
@@ -58,8 +59,8 @@ impl Keyspaces {
     }
 
     /// Removes and returns garbage that can be deleted now. A whole keyspace must have no readers,
-    /// because its files are deleted. A range of rows can be deleted at any time, because it stays
-    /// visible to existing snapshots.
+    /// because its table files are deleted. A range of rows can be deleted at any time, because
+    /// deleted rows stay visible to existing RocksDB snapshots.
     pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
         let is_deletable = |garbage: &Garbage| {
             garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1

@@ -1,4 +1,5 @@
-//! An in-memory file system with fault injection, for the stores of tests and the simulator.
+//! An in-memory file system with fault injection. Tests and the simulator run the store (the
+//! RocksDB state machine) on it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,13 +16,17 @@ use crate::store::StoreError;
 #[derive(Clone)]
 pub struct MemoryDisk {
     pub(in crate::store) env: Env,
-    /// The directory of this disk's files in `env`, which is shared with its copies.
+    /// The directory of this disk's files in `env`. Disks made by `copy` share `env`, and each has
+    /// its own directory.
     root: PathBuf,
+    /// The number of copies made in `env`, for naming their directories.
     copy_count: Arc<AtomicU32>,
     failing_writes: Arc<AtomicU32>,
     failing_flushes: Arc<AtomicU32>,
     quota: Arc<DiskQuota>,
-    /// Overrides the limit on client sessions per group, so that tests can reach it.
+    /// Overrides the limit on client sessions per Raft group, so that tests can reach it. It is
+    /// unrelated to the disk, but is kept here because tests pass a `MemoryDisk` to each store that
+    /// they open.
     sessions_max: Arc<AtomicUsize>,
 }
 
@@ -64,9 +69,17 @@ impl MemoryDisk {
         let copied = MemoryDisk::with_root(self.env.clone(), root, self.copy_count.clone());
         let mut options = Options::default();
         options.set_env(&self.env);
-        let db = DB::open_for_read_only(&options, self.resolve_path(path), false)?;
-        Checkpoint::new(&db)?
-            .create_checkpoint_with_log_size(copied.resolve_path(path), u64::MAX)?;
+        let db = DB::open_for_read_only(
+            &options,
+            self.resolve_path(path),
+            /* error_if_log_file_exists */ false,
+        )?;
+        // The maximum log size keeps the checkpoint from flushing, which a read-only database
+        // cannot do.
+        Checkpoint::new(&db)?.create_checkpoint_with_log_size(
+            copied.resolve_path(path),
+            /* log_size_for_flush */ u64::MAX,
+        )?;
         Ok(copied)
     }
 

@@ -34,8 +34,10 @@ pub enum Compression {
 /// `delete_range_keys_max` affect replicated results, so only tests may change them.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreLimits {
+    /// The most client sessions per Raft group.
     pub sessions_max: usize,
     pub delete_range_keys_max: usize,
+    /// The most RocksDB snapshots that scans may keep open (*pin*) between their pages.
     pub read_snapshots_max: usize,
     /// A snapshot that a scan has pinned is released after this long without use.
     pub read_snapshot_idle_ms: u64,
@@ -67,8 +69,8 @@ pub struct StoreOptions {
     pub background_jobs: i32,
     /// The in-memory disk to use, or `None` for real files.
     pub memory_disk: Option<MemoryDisk>,
-    /// The seed for the ids of pinned read snapshots. It must be random for each start, so that an
-    /// id from another node or an earlier start does not match a snapshot here.
+    /// The seed for the ids of the snapshots that scans pin. It must be random for each start, so
+    /// that an id from another node or an earlier start does not match a snapshot here.
     pub snapshot_id_seed: u64,
     pub limits: StoreLimits,
 }
@@ -89,8 +91,7 @@ impl Default for StoreOptions {
 }
 
 impl StoreOptions {
-    /// Builds the RocksDB options. The level-0 triggers are high because compaction is the main
-    /// cost of sustained writes.
+    /// Builds the RocksDB options. `urgency` is the flag that turns compaction throttling off.
     pub(in crate::store) fn rocksdb_options(
         &self,
         urgency: &CompactionUrgency,
@@ -115,7 +116,7 @@ impl StoreOptions {
             options.add_compact_on_deletion_collector_factory(
                 DELETIONS_WINDOW,
                 DELETIONS_IN_WINDOW,
-                0.0,
+                /* deletion_ratio (disabled) */ 0.0,
             );
         }
         options.set_max_open_files(self.max_open_files);
@@ -144,17 +145,20 @@ impl StoreOptions {
         // check the space, and rejects writes for seconds after a flush finds the disk full.
         let (write_buffer_bytes, write_buffer_count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
+            // An in-memory disk (tests and the simulator) has no real free space to check.
             Some(_) => (self.memtable_bytes, 3),
         };
         options.set_write_buffer_size(write_buffer_bytes);
         options.set_max_write_buffer_number(write_buffer_count);
-        // With a Bloom filter of 2% of the memtable size, most lookups of absent keys avoid
+        // With a Bloom filter of 2% of `memtable_bytes`, most lookups of absent keys avoid
         // searching the memtable.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(
             0.02 * self.memtable_bytes as f64 / write_buffer_bytes as f64,
         );
         options.set_level_compaction_dynamic_level_bytes(true);
+        // These triggers are higher than RocksDB's defaults, because compaction is the main cost of
+        // sustained writes.
         options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
         options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
@@ -186,7 +190,7 @@ impl StoreOptions {
         let mut table_options = BlockBasedOptions::default();
         table_options.set_block_cache(&self.block_cache());
         table_options.set_format_version(5);
-        table_options.set_bloom_filter(10.0, false);
+        table_options.set_bloom_filter(/* bits_per_key */ 10.0, /* block_based */ false);
         table_options.set_whole_key_filtering(true);
         // Partition indexes and filters. The whole filter of a table with millions of small rows
         // would not fit into one cache shard, and would be read again for each key.

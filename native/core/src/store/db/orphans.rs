@@ -10,8 +10,7 @@ use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
 
 /// Returns the keyspaces that contain orphaned rows. Each comes with the orphaned range, or with
-/// `None` if no group uses the keyspace. Costs one seek per owned range, and does not scan the
-/// rows.
+/// `None` if no group uses the keyspace. Costs one seek per range, and does not scan the rows.
 pub(in crate::store) fn find_orphans(
     db: &DB,
     groups: &[(u32, GroupState)],
@@ -21,6 +20,7 @@ pub(in crate::store) fn find_orphans(
         .clone()
         .flat_map(|state| [state.data_keyspace, state.session_keyspace])
         .collect();
+    // A group owns the client data and expiry timers in its key range, and its client sessions.
     let mut owned: Vec<RowRange> = states
         .flat_map(|state| {
             data_and_timer_rows(state.data_keyspace, &state.key_range)

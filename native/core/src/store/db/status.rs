@@ -23,7 +23,8 @@ pub struct StoreStatus {
     pub stalled: bool,
     /// The number of snapshots held open for paged scans and for reads across shards.
     pub read_snapshots: u64,
-    /// The number of client sessions, or `None` if a group was busy executing log entries.
+    /// The number of client sessions, or `None` if they could not be counted because a Raft group
+    /// was executing log entries.
     pub sessions: Option<u64>,
 }
 
@@ -31,8 +32,11 @@ impl Store {
     /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
     /// group has no state on this node. Takes a few microseconds.
     pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
+        // `published` is the in-memory state of all groups, as readers see it.
         let descriptor = self.published.lock().progress(group)?.descriptor.clone();
         let key_range = descriptor.key_range.clone();
+        // The group's keys are stored in RocksDB under a numeric prefix, the id of its data
+        // keyspace.
         let (from, end) = data_rows(descriptor.data_keyspace.id(), &key_range);
         Some((key_range, self.database.table_bytes(&from, &end)))
     }

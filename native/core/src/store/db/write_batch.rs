@@ -20,7 +20,7 @@ const HEADER_BYTES: usize = 12;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_DELETE_RANGE: u8 = 15;
-/// The capacity that `clear` retains for the next batch.
+/// The buffer capacity that `start` retains for the next batch.
 const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Default)]
@@ -33,11 +33,11 @@ pub(in crate::store) struct WriteBatchBuilder {
     hashes: Vec<u64>,
 }
 
-/// A reference to an overlay write, for sorting by key.
+/// A reference to one write of an `Overlay` (a list of in-memory writes), for sorting by key.
 #[derive(Clone, Copy)]
 struct SortEntry {
-    /// The first eight bytes after the prefix that all keys share, as a number. It decides most
-    /// comparisons.
+    /// Eight bytes of the key as a number, taken after the leading bytes that all keys of the
+    /// overlay have in common. It decides most comparisons.
     sort_prefix: u64,
     write_index: u32,
 }
@@ -66,7 +66,7 @@ impl WriteBatchBuilder {
         self.deletions
     }
 
-    /// Returns the key hashes for invalidating the row cache.
+    /// Returns the hashes of the keys that `add_overlay` added, for invalidating the `RowCache`.
     pub(in crate::store) fn hashes(&self) -> &[u64] {
         &self.hashes
     }
@@ -85,6 +85,7 @@ impl WriteBatchBuilder {
         self.bytes.extend_from_slice(value);
     }
 
+    /// Stores a client's value, with the header that holds its revision and expiry time.
     #[inline]
     pub(in crate::store) fn put_value(
         &mut self,

@@ -1,10 +1,13 @@
-//! An in-memory index of where a group's next keys expire.
+//! An in-memory index of which parts of a group's key range have keys that expire soon.
 //!
 //! Each key with a TTL has a *timer row* in RocksDB, with the time at which it is due. Timer rows
 //! are stored in key order rather than time order, so a shard split divides them without copying.
 //! This index partitions the key range into *spans*, and holds a lower bound on the due times in
 //! each span. A search (`expiry_search.rs`) *checks out* a span that is due, scans it, and checks
 //! it in with exact times.
+//!
+//! New timers collect in memory, in the *open apply batch*, which is then *closed* and written to
+//! RocksDB.
 //!
 //! The index only guides the search and affects no result, so it may differ between replicas. After
 //! a restart, all timers form one span that is due immediately.
@@ -29,14 +32,14 @@ pub(in crate::store) struct ExpiryIndex {
     /// Maps each span's first key to its due time. A span ends where the next one begins.
     spans: BTreeMap<Key, u64>,
     by_due_time: BTreeSet<(u64, Key)>,
-    /// The earliest due time among the timers that are executed but not yet being written (the open
-    /// apply batch).
+    /// The earliest due time among the timers in the open apply batch.
     open_batch_due: u64,
-    /// The earliest due time among the timers that are being written (the closed apply batch).
+    /// The earliest due time among the timers in the closed apply batch, which is being written.
     closed_batch_due: u64,
     /// The earliest due time among the spans that are checked out.
     checked_out_due: u64,
-    /// The number of timers set since the last search, and in the interval before that search.
+    /// The number of timers set since the last search (index 0), and between the last two searches
+    /// (index 1).
     recent_timer_counts: [usize; 2],
 }
 
@@ -66,7 +69,7 @@ impl ExpiryIndex {
     }
 
     /// Accounts for timers that were just set in the open apply batch. A timer's `revision` field
-    /// holds its due time.
+    /// holds its due time, or `NEVER` if the timer was deleted.
     pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()
@@ -105,8 +108,8 @@ impl ExpiryIndex {
         last.min(previous)
     }
 
-    /// Checks out a span that may contain a timer due by `time`. Until `check_in`, the span's entry
-    /// tracks only newly written timers.
+    /// Checks out a span that may contain a timer due by `time`. The span's due time in the index
+    /// is reset, so that until `check_in` it reflects only timers written during the scan.
     pub(in crate::store) fn check_out(&mut self, time: u64) -> Option<TimerSpan> {
         let (due, first) = self
             .by_due_time
@@ -125,9 +128,10 @@ impl ExpiryIndex {
         Some(TimerSpan { first, end, due })
     }
 
-    /// Replaces a checked-out span with the result of scanning it. `new_spans` subdivide the span.
-    /// If the span is small, `new_spans` is empty and the span is merged into its predecessor, with
-    /// the due time `merged_due`.
+    /// Replaces the checked-out span that starts at `first` with the result of scanning it.
+    /// Normally `new_spans` subdivide the span, and `merged_due` is `NEVER`. If the span has few
+    /// timers, `new_spans` is empty, and the span is merged into its predecessor; `merged_due` is
+    /// then the earliest due time of those timers.
     pub(in crate::store) fn check_in(
         &mut self,
         first: &Key,
@@ -143,6 +147,7 @@ impl ExpiryIndex {
         self.checked_out_due = NEVER;
     }
 
+    /// Ensures that the span which contains `key` is due no later than `due`.
     fn lower_due_time(&mut self, key: &[u8], due: u64) {
         let mut earlier_spans = self
             .spans

@@ -12,20 +12,21 @@ use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_rows};
 use crate::store::{ReadSnapshot, Store, StoreError};
 
-/// The target number of timers in a span. Finding one due timer scans its whole span, but each span
-/// takes about a hundred bytes of memory.
+/// The target number of timers in a span. Larger spans make the search slower, because finding one
+/// due timer scans its whole span. Smaller spans need more memory, about a hundred bytes each.
 const TIMERS_PER_SPAN: usize = 64;
 /// The limits of one search: timers read, keys found, and bytes of those keys.
 const TIMERS_SCANNED_MAX: usize = 32 * 1024;
 const KEYS_MAX: usize = 8 * 1024;
 const BYTES_MAX: usize = 256 * 1024;
-/// The base number of keys per search. It is small because deleting the keys delays other commands.
-/// Twice the arrival rate of new timers is added to it, so that expiry keeps up with writers.
+/// The base limit on keys per search. It is small because deleting the keys delays other commands.
+/// The actual limit adds twice the number of timers that are set between two searches
+/// (`arrival_rate`), so that expiry keeps up with writers.
 const KEYS_MIN: usize = 128;
 
 impl Store {
-    /// Returns a log time before which no key of the group expires, considering all executed
-    /// records. Returns `None` if the group has no timers. Does no I/O.
+    /// Returns a log time before which no key of the group expires, including keys that are not yet
+    /// written to RocksDB. Returns `None` if the group has no timers. Does no I/O.
     pub fn earliest_expiry(&self, group: u32) -> Option<u64> {
         let due = self
             .apply_states
@@ -36,9 +37,9 @@ impl Store {
         (due != NEVER).then_some(due)
     }
 
-    /// Appends a `CommandBatch` of expire commands for keys that are due at the applied log time.
-    /// Appends nothing if there are none. If `earliest_expiry` is still in the past afterwards,
-    /// more keys may be due. Reads from disk.
+    /// Appends to `out` a `CommandBatch` of expire commands for keys that are due at the log time
+    /// of the last applied entry. Appends nothing if there are none. If `earliest_expiry` is still
+    /// in the past afterwards, more keys may be due. Reads from disk.
     pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
         let slot = self
             .apply_states
@@ -56,18 +57,20 @@ impl Store {
             let Some(span) = slot.expiry_index.lock().check_out(search.time) else {
                 break;
             };
-            // Take the snapshot after the check-out. Each timer is then either in the snapshot, or
-            // added to the index later.
+            // `check_out` reserves a due span, and from then on tracks the timers that are written
+            // to it. Taking the snapshot afterwards ensures that each timer is either in the
+            // snapshot or tracked.
             let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard);
             let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
             let scan_result = scan_result.unwrap_or_else(|error| {
                 outcome = Err(error);
+                // The span's timers stay due, as part of the preceding span.
                 (span.due, Vec::new())
             });
             scanned_spans.push((span.first, scan_result));
         }
-        // Check the spans in by ascending key, so that none is merged into a span that is still
-        // checked out.
+        // Return the spans to the index by ascending key, so that none is merged into a span that
+        // is still checked out.
         scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
         let mut index = slot.expiry_index.lock();
         for (first, (merged_due, new_spans)) in scanned_spans {
@@ -94,9 +97,10 @@ impl ExpirySearch {
             || self.keys.len() >= BYTES_MAX
     }
 
-    /// Collects the due keys of a span. Returns `merged_due` and `new_spans` for
-    /// `ExpiryIndex::check_in`. A span with a collected key stays due, because the proposal that
-    /// deletes the key may be lost.
+    /// Collects the due keys of a span. Returns `(NEVER, spans)`, where `spans` replace this span,
+    /// each as its first key and due time. If the span should instead be merged into its
+    /// predecessor, returns its due time and no spans. A span with a collected key stays due,
+    /// because the proposal that deletes the key may be lost.
     fn scan_span(
         &mut self,
         snapshot: &ReadSnapshot,
@@ -108,16 +112,18 @@ impl ExpirySearch {
             timer_rows(keyspace, &key_range.start, &key_range.end),
             timer_rows(keyspace, &span.first, &span.end),
         );
+        // Scan the intersection of the two `(start, end)` ranges, which may be empty after a split.
         let end = group_rows.1.min(span_rows.1);
         let mut timers = snapshot.iterator((group_rows.0.max(span_rows.0).min(end.clone()), end));
         timers.seek_to_first();
-        // The seek counts as the scan of one full span.
+        // A seek is expensive, so it counts towards `TIMERS_SCANNED_MAX` like one full span.
         self.timers_scanned += TIMERS_PER_SPAN;
         let (mut new_spans, mut count) = (vec![(span.first.clone(), NEVER)], 0);
         while let Some((key, row)) = timers.item() {
             let (key, due) = (&key[PREFIX_BYTES..], StoredValue::parse(row)?.revision);
             if count > 0 && count % TIMERS_PER_SPAN == 0 {
                 if self.is_at_limit() {
+                    // The unscanned rest keeps the old due time.
                     new_spans.push((key.into(), span.due));
                     break;
                 }
@@ -128,12 +134,12 @@ impl ExpirySearch {
             if due <= self.time {
                 self.commands.push(fbs::CommandHeader::new(
                     kind::EXPIRE,
-                    0,
-                    0,
+                    0, // flags
+                    0, // sub-command count
                     key.len() as u32,
-                    0,
-                    0,
-                    0,
+                    0, // value length
+                    0, // reserved
+                    0, // number
                 ));
                 self.keys.extend_from_slice(key);
             }

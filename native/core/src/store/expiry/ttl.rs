@@ -1,17 +1,21 @@
 //! Keys with a time to live. All times are *log time*, the replicated clock that each record (Raft
-//! log entry) carries.
+//! log entry) carries. Writes collect in memory: in `overlay` for values, and in `timers` for timer
+//! rows, which take their due time in place of a revision. `budget` is the limit on a record's work
+//! (see `cost.rs`).
 //!
 //! A value's header holds its expiry time. A separate small *timer row* lets the leader find the
 //! key when it is due (`Store::find_expired_keys`) and propose an expire command. Plain puts and
 //! deletes read nothing, so they may leave a stale timer, which is removed when it becomes due. If
-//! the key is a distributed lock, its timer row also holds the lock's state (see `locks.rs`).
+//! the key is a client's distributed lock, its timer row also holds the lock's state (see
+//! `locks.rs`).
 //!
 //! SAFETY: an expired key is invisible, however late it is deleted.
 //! Claim:   from the first record whose log time reaches the expiry time, every command and read
 //!          treats the key as absent.
 //! Why:     commands compare the expiry time with their record's log time, and reads with their
-//!          snapshot's. Both come from the log and never decrease. The expire command makes the
-//!          same comparison, so it keeps a key that was rewritten after the leader found it.
+//!          snapshot's. Both log times come from the log and never decrease. The expire command
+//!          checks the expiry time again, so it keeps a key that was rewritten after the leader
+//!          found it.
 //! Assumes: values are read through `Executor::current` or `StoredValue::parse_if_live`.
 //! Tested:  tests/store/expiry.rs
 
@@ -78,9 +82,8 @@ impl Executor<'_> {
         Ok(true)
     }
 
-    /// Deletes the key if it has expired, and reschedules or removes its timer. `load_lock_state`
-    /// and `save_lock_state` do this work for every key, whether or not it is a lock. A command
-    /// with an empty key only advances log time.
+    /// Deletes the key if it has expired, and reschedules or removes its timer. A command with an
+    /// empty key does nothing; the leader proposes it so that its record advances log time.
     pub(in crate::store) fn expire(
         &mut self,
         key: &[u8],
@@ -93,6 +96,8 @@ impl Executor<'_> {
             return Ok(rejection);
         }
         if self.open_batch.txn_locks.is_locked(key) {
+            // A cross-shard transaction has locked the key. Postpone the timer, and keep its
+            // contents.
             let timer = self.timer(key)?;
             let lock_state = timer
                 .entry(&self.open_batch.timers)
@@ -105,6 +110,8 @@ impl Executor<'_> {
                 .put(key, self.time + LOCKED_KEY_RETRY_MS, &lock_state);
             return Ok(Outcome::DONE);
         }
+        // An ordinary key is handled like a distributed lock without a holder or waiters. Loading
+        // deletes the key if it has expired, and saving updates its timer.
         let lock_state = self.load_lock_state(key, revision)?;
         self.save_lock_state(key, &lock_state);
         Ok(Outcome::DONE)

@@ -1,6 +1,8 @@
-//! Point reads (gets) from one read snapshot. A caller on a latency-sensitive thread can restrict a
-//! read to memory, and repeat it on another thread if it misses. A *stored key* is a client's key
-//! with its RocksDB prefix, and a *row* is the stored value with its header.
+//! Point reads (gets) from one read snapshot, which is a RocksDB snapshot of one Raft group. A
+//! caller on a latency-sensitive thread can restrict a read to memory, and repeat it on another
+//! thread if it misses. A *stored key* is a client's key with its RocksDB prefix, and a *row* is
+//! the stored value with its header. Rows expire by `applied.time`, the replicated clock of the
+//! last applied log entry.
 
 use std::borrow::Cow;
 
@@ -19,8 +21,8 @@ use crate::store::{ReadSnapshot, Store, StoreError};
 const BATCH_KEYS: usize = 32;
 /// A value of at least this size is fetched only once per request, even if its key is repeated.
 const LARGE_VALUE_BYTES: usize = 4 * 1024;
-/// When a response is full, further values are still fetched to report their lengths, until this
-/// many bytes were fetched in total.
+/// Values that no longer fit into a response are still fetched, so that the response can report
+/// their lengths. That stops once the request has fetched this many bytes.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The storage tiers that a read may access.
@@ -41,8 +43,8 @@ pub enum CachedRead {
 }
 
 impl Store {
-    /// Handles a `ReadBatch` and appends a `ReadResult` to `out`, without padding. Values that
-    /// would not fit into a client frame are omitted and flagged.
+    /// Handles an encoded `ReadBatch` and appends a `ReadResult` to `out`. Values that would exceed
+    /// the size limit of a response are omitted and flagged.
     ///
     /// With `ReadTier::Memory`, returns false and appends nothing if a key is not cached. Fails
     /// with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another group
@@ -109,7 +111,8 @@ impl Store {
     }
 
     /// Appends the current value of `key` to `out`, as a new read snapshot would see it. Reads only
-    /// from memory.
+    /// from memory. Also returns `NotInMemory` if the group does not serve the key or a transaction
+    /// has locked it, so that the caller falls back to `read`.
     pub fn get_cached(
         &self,
         group: u32,
@@ -142,9 +145,10 @@ impl Store {
     /// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
     /// RocksDB's mutex twice.
     /// Claim:   the value is the one that a read snapshot created at this moment would see.
-    /// Why:     while no write is pending and the `published` lock prevents a new one, that
-    ///          snapshot would have this group state and the latest sequence number. The row cache
-    ///          needs only the sequence number of a snapshot.
+    /// Why:     `published` is the group state that readers see. Holding its lock keeps a new write
+    ///          from starting, and the code checks that none is in progress. A snapshot would
+    ///          therefore have this group state and RocksDB's latest sequence number. That number
+    ///          is all that the row cache needs from a snapshot.
     /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
     fn get_from_row_cache(
         &self,
@@ -297,7 +301,12 @@ fn read_from_disk(
         let mut found = if let [key] = &stored_keys[..] {
             vec![db.get_pinned_opt(key, options)]
         } else {
-            db.batched_multi_get_cf_opt(family, &stored_keys, false, options)
+            db.batched_multi_get_cf_opt(
+                family,
+                &stored_keys,
+                /* sorted_input */ false,
+                options,
+            )
         }
         .into_iter();
         let already_written: Vec<Option<WrittenEntry>> = chunk
@@ -328,7 +337,8 @@ struct ReadResponse<'o> {
     no_values: bool,
     time: u64,
     snapshot: &'o ReadSnapshot,
-    /// The cache that issues absence tokens, or `None` if the request does not want them.
+    /// The cache that issues absence tokens (see `absence_token`), or `None` if the request does
+    /// not want them.
     token_source: Option<&'o RowCache>,
 }
 
@@ -350,8 +360,8 @@ impl<'o> ReadResponse<'o> {
 
     /// Returns the absence token of `key`, with which a client can tell whether an absent key was
     /// written between two reads (see `RowCache::absence_token`). Zero means no token. A key that a
-    /// cross-shard transaction has locked gets none, because it may have expired here while it is
-    /// still live on the transaction's coordinator.
+    /// cross-shard transaction has locked gets no token: the key may have expired here while its
+    /// copy is still live on the shard that coordinates the transaction.
     fn absence_token(&self, key: &[u8]) -> u64 {
         let descriptor = self.snapshot.descriptor();
         let Some(row_cache) = self

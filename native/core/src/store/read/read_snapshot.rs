@@ -40,6 +40,7 @@ impl OwnedSnapshot {
 }
 
 impl ReadSnapshot {
+    /// Takes a RocksDB snapshot, which `new` then combines with a group's state.
     pub(in crate::store) fn pin(database: &Arc<Database>) -> OwnedSnapshot {
         let database = Arc::clone(database);
         let snapshot = database.db.snapshot();
@@ -98,7 +99,9 @@ impl ReadSnapshot {
     /// if a cross-shard transaction has locked one of them.
     pub(in crate::store) fn check_read(&self, request: &ReadRequest<'_>) -> Result<(), StoreError> {
         let txn_locks = &self.descriptor().txn_locks;
+        // A lock blocks the read only if it may hide a write at or below `required_revision`.
         let is_blocked = |key| txn_locks.blocks_key(key, request.required_revision);
+        // `system` is true for a read of cluster metadata instead of client keys.
         match self
             .descriptor()
             .accepts_read(request.system, request.keys())
@@ -154,15 +157,17 @@ impl ReadSnapshot {
 }
 
 impl Store {
-    /// Takes a snapshot of the group's applied state. The reads of one event-loop iteration share
-    /// it: keep it while any of them is running, on any thread, and then drop it. If the group's
-    /// state is replaced later, the snapshot still sees the old state.
+    /// Takes a snapshot of the group's applied state. Callers share one snapshot among all reads of
+    /// an event-loop iteration, and drop it when the last of those reads has finished. If a Raft
+    /// snapshot replaces the group's state later, this snapshot still sees the old state.
     ///
     /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
     pub fn read_snapshot(&self, group: u32) -> Option<ReadSnapshot> {
         let published = self.published.lock();
         let snapshot = ReadSnapshot::pin(&self.database);
         let sequence_number = snapshot.sequence_number();
+        // `published` describes each group as of the last finished write. A write in progress may
+        // already be visible to the RocksDB snapshot; in that case, use the state after that write.
         let pending = published.pending_write.as_ref();
         let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
         let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))

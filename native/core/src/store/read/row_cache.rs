@@ -1,13 +1,14 @@
-//! A cache of recently read rows. A hit costs one hash table lookup instead of a search through
-//! RocksDB's memtables and files.
+//! A cache of recently read rows (RocksDB keys and values). A hit costs one hash table lookup
+//! instead of a search through RocksDB's memtables and files. Snapshots and sequence numbers are
+//! RocksDB's.
 //!
 //! SAFETY: a cached value is the one that the reader's snapshot holds.
 //! Claim:   `find` returns a value for sequence number `n` only if a snapshot at `n` has that value
 //!          under the key.
 //! Why:     an entry was read from a snapshot at some sequence number `m`. Before a write goes to
 //!          RocksDB, each of its keys is stamped with the sequence number at which the write
-//!          becomes visible. An entry is used only if its key's stamp is at most both `n` and `m`,
-//!          so no write to the key lies between the two snapshots.
+//!          becomes visible. An entry is used only if its key's stamp is at most `min(n, m)`, so no
+//!          write to the key lies between the two snapshots.
 //! Assumes: there is one writer, and its sequence numbers increase. Stamping precedes the write, so
 //!          a reader whose snapshot contains the write also sees the stamp. Keys that share a stamp
 //!          only cause extra misses.
@@ -24,7 +25,7 @@ use rustc_hash::FxBuildHasher;
 /// The number of write stamps. A stamp holds the RocksDB sequence number of the last write to any
 /// key that hashes to it.
 const WRITE_STAMP_COUNT: usize = 1 << 16;
-/// The slots per bucket. One bucket fills a CPU cache line.
+/// One bucket fills a CPU cache line.
 const WAYS: usize = 4;
 /// The table has one slot for this many bytes of capacity.
 const BYTES_PER_SLOT: usize = 128;
@@ -40,7 +41,7 @@ const ENTRY_HEADER_BYTES: usize = 12;
 pub(in crate::store) struct RowCache {
     write_stamps: Box<[AtomicU64]>,
     ring: Mutex<EntryRing>,
-    /// Randomizes absence tokens.
+    /// Randomizes the results of `absence_token`.
     seed: u64,
 }
 
@@ -95,16 +96,19 @@ impl RowCache {
         }
     }
 
-    /// Returns a token that stands in for the revision of a key which is absent in the snapshot at
-    /// `sequence`. Tokens are below 2^53. Zero means that no token is available.
+    /// Returns a token for a key that is absent in the snapshot at `sequence`. A client compares
+    /// revisions to learn whether a key changed between two reads, and an absent key has no
+    /// revision, so it compares these tokens instead. Tokens are below 2^53. Zero means that no
+    /// token is available.
     ///
     /// SAFETY: a key that is absent in two reads may have existed between them.
     /// Claim:   if two snapshots yield the same token, the key was not written between them, except
     ///          with probability 2^-52.
-    /// Why:     the token is a hash of the seed, the key with its keyspace id, and the write stamp.
-    ///          Equal tokens thus come from the same open store and keyspace, where every write is
-    ///          stamped, and the last stamped write precedes both snapshots.
-    /// Assumes: a state that replaces another one gets a new keyspace.
+    /// Why:     the token is a hash of the seed, the write stamp and `stored_key`, which begins
+    ///          with a keyspace id (a prefix that identifies the shard's state). Equal tokens thus
+    ///          come from the same run of the store and the same keyspace, where every write is
+    ///          stamped. They also have the same stamp, so the last write precedes both snapshots.
+    /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/scenarios/shards/get-many.test.ts
     pub(in crate::store) fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
         let last_write = self.write_stamps[stamp_index(hash(stored_key))].load(Ordering::Acquire);

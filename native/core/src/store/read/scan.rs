@@ -15,8 +15,7 @@ const UNPINNED: u64 = 0;
 const PIN: u64 = 1;
 
 impl Store {
-    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`, without padding. May read from
-    /// disk.
+    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`. May read from disk.
     ///
     /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
     /// snapshot is released after its last page.
@@ -39,6 +38,8 @@ impl Store {
                 let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
                 (snapshot, id)
             }
+            // Any other value is an id: of a snapshot that spans several shards, or of the snapshot
+            // that this scan's first page pinned.
             id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
                 Some(snapshot) => (snapshot, id),
                 None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
@@ -79,6 +80,8 @@ fn read_page(
     snapshot: &ReadSnapshot,
     scan_request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
+    // A `system` scan reads cluster metadata instead of client keys. The user accounts are one
+    // special row, stored apart from the other metadata.
     if scan_request.system && scan_request.first == USERS_KEY {
         return Ok((users_page(snapshot, scan_request.keys_only)?, false));
     }
@@ -94,9 +97,10 @@ fn read_page(
     if !scan_request.end.is_empty() && scan_request.first >= scan_request.end {
         return Ok((page, false));
     }
-    // Keys that a cross-shard transaction has locked may be out of date here. An unpinned scan
-    // checks for locks only among the keys of this page. A scan that pins a new snapshot checks the
-    // whole range, because all its pages must show one point in time, even if it allows stale
+    // A key that a cross-shard transaction has locked may be about to receive an already committed
+    // write. An unpinned scan checks for locks only among the keys of this page. A scan that pins a
+    // new snapshot checks the whole range, because all its pages must show one point in time. It
+    // passes the revision `u64::MAX`, at which every lock blocks, even if the request allows stale
     // reads.
     let check_unlocked = |first: &[u8], end: &[u8]| match scan_request.snapshot {
         UNPINNED

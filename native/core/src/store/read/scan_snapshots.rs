@@ -1,5 +1,5 @@
-//! The read snapshots that scans keep pinned between pages. Their number and their idle time are
-//! limited.
+//! The RocksDB snapshots that scans keep open (*pinned*) between pages. Their number and their idle
+//! time are limited.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -9,9 +9,9 @@ use super::read_snapshot::ReadSnapshot;
 use crate::store::StoreError;
 use crate::store::db::options::StoreLimits;
 
-/// Ids fit exactly into a JavaScript number. The values 0 and 1 are reserved in
-/// `ScanRequest.snapshot`.
+/// Ids fit exactly into a JavaScript number.
 const ID_BITS: u32 = 53;
+/// The lowest id. In a scan request, 0 means "no snapshot" and 1 means "pin a new one".
 const ID_FIRST: u64 = 2;
 
 pub(in crate::store) struct ScanSnapshots {

@@ -1,5 +1,5 @@
 //! The range descriptor of a Raft group: the keys that it serves, and the keyspaces that hold its
-//! rows. A *keyspace* is a numeric prefix of RocksDB keys.
+//! rows (RocksDB keys and values). A *keyspace* is a numeric prefix of RocksDB keys.
 //!
 //! A group has two keyspace ids. The data keyspace may be shared with other groups, because a split
 //! leaves both halves in place and only their key ranges separate them. The session keyspace, which
@@ -51,16 +51,18 @@ impl KeyRange {
 
     fn contains_keys_of(&self, command: &Command<'_>) -> bool {
         match command.kind {
-            kind::TRANSACT | kind::REGISTER => true, // these have no key
+            // a transaction header or a session registration has no key
+            kind::TRANSACT | kind::REGISTER => true,
             kind::EXPIRE if command.key.is_empty() => true,
+            // `value` holds the end of the range to delete.
             kind::DELETE_RANGE => self.covers(command.key, command.value),
             _ => self.contains(command.key),
         }
     }
 
     /// Returns the ranges of the parent and the child after a split at `key`, or `None` if that
-    /// split is invalid. An empty `key` moves all client keys to the child, and the parent then
-    /// holds the system keys.
+    /// split is invalid. An empty `key` is the cluster's first split: it moves all client keys to
+    /// the child, and the parent then holds the system keys.
     pub(in crate::store) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
         if key.is_empty() {
             let parent = KeyRange {
@@ -80,7 +82,8 @@ impl KeyRange {
 #[derive(Clone, Default)]
 pub(in crate::store) struct RangeDescriptor {
     pub(in crate::store) data_keyspace: Keyspace,
-    /// Holds the sessions, the change log, the transaction locks and the users row.
+    /// Holds the client sessions, the change log for watches, the transaction locks and the user
+    /// accounts.
     pub(in crate::store) session_keyspace: Keyspace,
     pub(in crate::store) key_range: KeyRange,
     /// The locks of cross-shard transactions: those on this group's keys, and those that it holds
@@ -116,6 +119,8 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub(in crate::store) fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
+        // These commands update the user accounts, or are a coordinator's steps in a cross-shard
+        // transaction. They address no key of this range.
         let is_range_independent = |command: Command<'_>| {
             matches!(
                 command.kind,
@@ -148,7 +153,7 @@ impl RangeDescriptor {
     }
 
     /// Returns the ranges of RocksDB keys that hold the group's rows: the session keyspace, the
-    /// data and the timers.
+    /// data and the expiry timers.
     pub(in crate::store) fn row_ranges(&self) -> [RowRange; 3] {
         let [data_rows, timers] = data_and_timer_rows(self.data_keyspace.id(), &self.key_range);
         [session_rows(self.session_keyspace.id()), data_rows, timers]

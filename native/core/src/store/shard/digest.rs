@@ -56,11 +56,12 @@ impl Store {
     /// on all replicas at that position.
     ///
     /// Reads every row of the group, possibly from disk, unless nothing was written or flushed
-    /// since the last call. Executed but unwritten records are not included. A group without state
-    /// on this node yields the default position and an empty string.
+    /// since the last call. Log entries whose effects are not yet written to RocksDB are not
+    /// included. A group without state on this node yields the default position and an empty
+    /// string.
     pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
-        // Read this before taking the snapshot. A write in between then only causes a later cache
-        // miss, not a wrong result.
+        // Read the sequence number before `compute_digest` takes its RocksDB snapshot. A write in
+        // between then only causes a later cache miss, not a wrong result.
         let sequence = self.database().db.latest_sequence_number();
         if let Some(cached) = &*self.cached_digest.lock()
             && (cached.group, cached.sequence) == (group, sequence)

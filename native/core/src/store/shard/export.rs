@@ -16,8 +16,8 @@ pub struct Export {
 }
 
 impl Store {
-    /// Starts an export of the group's applied state. Executed but unwritten records are not
-    /// included. Returns `None` if the group has no state on this node.
+    /// Starts an export of the group's applied state. Log entries whose effects are not yet written
+    /// to RocksDB are not included. Returns `None` if the group has no state on this node.
     pub fn export(&self, group: u32) -> Option<Export> {
         self.read_snapshot(group).map(Export::new)
     }
@@ -54,8 +54,8 @@ impl Export {
     }
 
     /// Passes rows to `visit` in key order, and pauses when `visit` returns true. Keys are passed
-    /// without their keyspace id, a prefix that is local to this node. The rows cover sessions, the
-    /// change log, data and expiry timers, but not the applied position.
+    /// without their keyspace id, a prefix that is local to this node. The rows cover client
+    /// sessions, the change log for watches, data and expiry timers, but not the applied position.
     ///
     /// Returns true if the export is complete. Otherwise the next call continues with the next row.
     pub fn visit_rows(
@@ -72,6 +72,7 @@ impl Export {
             rows.seek_to_first();
             while let Some((key, value)) = rows.item() {
                 if visit(&key[KEYSPACE_ID_BYTES..], value) {
+                    // Appending a zero byte gives the smallest key after `key`.
                     self.remaining_ranges.push(([key, &[0]].concat(), end));
                     return Ok(false);
                 }

@@ -8,6 +8,7 @@ use crate::store::db::keys::{parse_state_key, parse_tombstone_key};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
 
 const FORMAT_VERSION: u8 = 2;
+/// The size of an encoded `GroupState` without its start and end keys.
 const FIXED_BYTES: usize = 62;
 
 /// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
@@ -74,7 +75,7 @@ impl GroupState {
 }
 
 /// Encodes `| index u64 | term u64 | log time u64 | revision u64 | cluster id, 16 bytes |`. Numbers
-/// are little-endian.
+/// are little-endian. Log time is the replicated clock that each Raft entry carries.
 pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 48] {
     let mut value = [0; 48];
     let numbers = [applied.index, applied.term, applied.time, applied.revision];
@@ -110,7 +111,8 @@ pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupStat
     groups.map(|(group, state)| Ok((group, state?))).collect()
 }
 
-/// Records that a group's replicas with ids up to `replica_id` were removed from this node.
+/// Records that a group's replicas with ids up to `replica_id` were removed from this node. A
+/// replica that is later added to the node has a higher id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Tombstone {
     pub(in crate::store) replica_id: u64,

@@ -1,14 +1,16 @@
-//! The point at which a group's Raft log must begin, when its state came from a snapshot or a shard
-//! split rather than from that log. The store saves it atomically with the state, and keeps it
-//! until the WAL, which holds the Raft logs, has recorded it durably.
+//! A *log base* is the point at which a group's Raft log must begin, when the group's state came
+//! from a snapshot or a shard split rather than from that log. The store (the RocksDB state
+//! machine) saves the log base atomically with the state. It keeps the log base until the WAL,
+//! which holds the Raft logs, has durably recorded the new beginning.
 //!
 //! ```text
 //! 0             1       9      17     25              33           41
 //! | version = 1 | index | term | time | next revision | conf index | conf … |
 //! ```
 //! Numbers are little-endian. `index`, `term` and `time` (the replicated clock, in ms) are those of
-//! the last entry that the state includes. `conf` is the group's encoded membership configuration,
-//! and `conf_index` is the log index at which it took effect.
+//! the last entry that the state includes. `next_revision` is the revision of the first command
+//! after that entry. `conf` is the group's encoded membership configuration, and `conf_index` is
+//! the log index at which it took effect.
 
 use crate::store::AppliedPosition;
 

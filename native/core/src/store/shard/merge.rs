@@ -4,9 +4,10 @@
 //! Each shard is first loaded as a separate group, but the client keys of all shards are written
 //! into one keyspace (RocksDB key prefix), so the final step copies nothing.
 //!
-//! Session ids are unique only within a group, so only the sessions of the surviving group are
-//! kept. A client that retries a write from another group's session receives a "session expired"
-//! error. Its write is never treated as new, or as having the wrong secret.
+//! Client sessions deduplicate retried writes. Their ids are unique only within a group, so only
+//! the sessions of the group that remains after the merge are kept. A client that retries a write
+//! from another group's session receives a "session expired" error. The write is never applied as a
+//! new one.
 
 use crate::store::db::keys::{
     METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key,
@@ -32,11 +33,12 @@ impl AppliedPosition {
 }
 
 impl Store {
-    /// Returns the keyspaces into which one shard is loaded. Its client keys go into `merged`, and
-    /// so do its sessions and users if `keeps_sessions` is set.
+    /// Returns the keyspaces into which one shard is loaded. `merged` names the keyspaces of the
+    /// merged state. The shard's client keys go there, and so do its sessions and user accounts if
+    /// `keeps_sessions` is set.
     ///
-    /// Rows that previously loaded shards have written in `key_range` are deleted. Those shards are
-    /// stale: they have not applied the split that took these keys from them.
+    /// If an earlier loaded shard has written rows in `key_range`, they are deleted. Such a shard
+    /// is stale: it has not applied the split that moved these keys away from it.
     pub fn stage_shard_for_merge(
         &self,
         merged: &StagedState,
@@ -49,7 +51,8 @@ impl Store {
             false => self.published.lock().keyspaces.allocate(),
         };
         let data_keyspace = match key_range.system {
-            // System keys describe the placement of the old shards, and are dropped in the merge.
+            // System keys (cluster metadata) describe the placement of the old shards. They are
+            // loaded into a separate keyspace, which the merge abandons.
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
@@ -84,7 +87,8 @@ impl Store {
             batch.clear();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
-                // The key's timer row is left unchanged. A timer that fires early is rescheduled.
+                // Each key with a TTL has a timer row that schedules its expiry. That row is left
+                // unchanged, because a timer that fires early is rescheduled.
                 if let Some(row) = snapshot
                     .get(&data_prefix(keyspace), key)?
                     .filter(|_| owns_key(key))
@@ -102,7 +106,8 @@ impl Store {
                 }
                 timers.next();
             }
-            self.database.write(batch.finish(), false)?;
+            self.database
+                .write(batch.finish(), /* no_slowdown */ false)?;
         }
         Ok(timers.status()?)
     }
@@ -126,8 +131,9 @@ impl Store {
             .unwrap_or_default();
         let shards = self.shards_in_order();
         for (index, (shard, key_range)) in shards.iter().enumerate() {
-            // A stale shard still has transaction locks and expiry timers for keys that a later
-            // split moved to another shard, its descendant.
+            // A shard that missed a split is stale. It still has transaction locks and expiry
+            // timers for keys that now belong to a *descendant*, a shard that was split off from
+            // it.
             let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
             let descendants: Vec<_> = descendants
                 .filter(|descendant| key_range.contains(&descendant.start))
@@ -146,7 +152,14 @@ impl Store {
             batch.delete(&METADATA_PREFIX, &state_key(other));
             batch.delete(&METADATA_PREFIX, &log_base_key(other));
         }
-        self.database.write(batch.finish(), false)?;
-        self.install_state(group, merged, KeyRange::default(), applied, &[])
+        self.database
+            .write(batch.finish(), /* no_slowdown */ false)?;
+        self.install_state(
+            group,
+            merged,
+            KeyRange::default(),
+            applied,
+            /* log_base */ &[],
+        )
     }
 }

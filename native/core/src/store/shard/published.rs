@@ -1,7 +1,7 @@
-//! The state of all Raft groups as readers see it: each group's key range and how far it has
-//! applied its log. It is updated after each write to RocksDB (see `writer.rs`), and its mutex is
-//! held only briefly. A group *has state* on this node once it has applied an entry or installed a
-//! snapshot.
+//! The *published* state of all Raft groups, which is the state that readers see: each group's key
+//! range and how far it has applied its log. It is updated after each write to RocksDB (see
+//! `writer.rs`), and its mutex is held only briefly. A group *has state* on this node once it has
+//! applied an entry or installed a snapshot.
 
 use std::sync::Arc;
 
@@ -19,12 +19,15 @@ use crate::store::{AppliedPosition, KeyRange};
 pub(in crate::store) struct PublishedState {
     /// The groups that have state, or are about to execute their first log entry.
     pub(in crate::store) groups: FxHashMap<u32, GroupProgress>,
+    /// Marks the groups whose replica was removed from this node.
     pub(in crate::store) tombstones: FxHashMap<u32, Tombstone>,
     /// The groups created by splits that `Store::take_split_children` has not returned yet.
     pub(in crate::store) split_children: Vec<SplitChild>,
     /// The groups whose applied index may be ahead of their flushed index, which is the index that
     /// would survive a crash.
     pub(in crate::store) unflushed: FxHashSet<u32>,
+    /// Allocates keyspaces (numeric prefixes of RocksDB keys), and queues unowned rows for
+    /// deletion.
     pub(in crate::store) keyspaces: Keyspaces,
     pub(in crate::store) pending_write: Option<PendingWrite>,
 }
@@ -59,6 +62,7 @@ impl PublishedState {
     /// Registers a group without state, before its first log entry is executed.
     pub(in crate::store) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
         let keyspace = self.keyspaces.allocate();
+        // One keyspace serves for both the data and the client sessions.
         let descriptor = Arc::new(RangeDescriptor::new(
             keyspace.clone(),
             keyspace,
@@ -84,6 +88,7 @@ impl PublishedState {
     }
 
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
+    /// `closed` describes those entries, and its `split_off` is set if they end with a shard split.
     pub(in crate::store) fn on_batch_written(&mut self, closed: ClosedBatch) {
         let ClosedBatch {
             group,
@@ -97,9 +102,11 @@ impl PublishedState {
         self.unflushed.insert(group);
         match split_off {
             None => {}
+            // This node already has or once had the split's child, so the parent's copy of the
+            // child's rows is not needed.
             Some(SplitOff::Discarded(keyspace, ranges)) => {
                 for rows in ranges {
-                    self.discard_rows(&keyspace, rows, false);
+                    self.discard_rows(&keyspace, rows, /* is_disowning_flushed */ false);
                 }
             }
             Some(SplitOff::NewGroup(descriptor, child)) => {
@@ -116,7 +123,7 @@ impl PublishedState {
     }
 
     /// Schedules the deletion of rows that a group no longer owns. If no other group uses their
-    /// keyspace (key prefix), the whole keyspace is deleted. `is_durable` is true if the write that
+    /// keyspace, the whole keyspace is deleted. `is_disowning_flushed` is true if the write that
     /// made the rows obsolete is flushed.
     pub(in crate::store) fn discard_rows(
         &mut self,
@@ -137,8 +144,20 @@ impl PublishedState {
     /// replacement must be flushed.
     pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
         let [sessions, data, timers] = descriptor.row_ranges();
-        self.discard_rows(&descriptor.session_keyspace, sessions, true);
-        self.discard_rows(&descriptor.data_keyspace, data, true);
-        self.discard_rows(&descriptor.data_keyspace, timers, true);
+        self.discard_rows(
+            &descriptor.session_keyspace,
+            sessions,
+            /* is_disowning_flushed */ true,
+        );
+        self.discard_rows(
+            &descriptor.data_keyspace,
+            data,
+            /* is_disowning_flushed */ true,
+        );
+        self.discard_rows(
+            &descriptor.data_keyspace,
+            timers,
+            /* is_disowning_flushed */ true,
+        );
     }
 }

@@ -1,14 +1,14 @@
 //! Permanently removes a replica from this node. Its metadata row (`GroupState`) is deleted at
 //! once, and its data in the background. A *tombstone* remains, so that the replica is not created
-//! again.
+//! again. `published` is the in-memory copy of the group states and tombstones that readers see.
 //!
 //! SAFETY: a removed replica does not come back.
 //! Claim:   after a crash, the group is either unchanged, or deleted and covered by a tombstone.
-//! Why:     one flushed write deletes the metadata row and stores the tombstone. That flush also
-//!          persists everything that the group applied, so groups that were split off from it have
-//!          their own state and no longer need its log. The log is deleted only afterwards; until
-//!          then the tombstone is marked as in progress.
-//! Assumes: the group's log is not applied concurrently (`ApplyQueue::exclude`).
+//! Why:     one flushed write deletes the metadata row and stores the tombstone. The group's Raft
+//!          log is deleted only afterwards; until then the tombstone is marked as in progress. The
+//!          same flush persists every split that the group applied, so the children of those splits
+//!          do not need the deleted log to recover.
+//! Assumes: the group's log is not applied concurrently (`ApplyQueue::suspend`).
 //! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
 //!          every file operation.
 
@@ -23,7 +23,8 @@ impl Store {
     /// this again.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        self.write_closed(writer, false)?;
+        // First finish any pending write of executed log entries, which could recreate the group.
+        self.write_closed(writer, /* no_slowdown */ false)?;
         let previous = self.published.lock().tombstones.get(&group).copied();
         let tombstone = Tombstone {
             replica_id: replica_id.max(previous.map_or(0, |tombstone| tombstone.replica_id)),
@@ -36,10 +37,11 @@ impl Store {
         batch.put(
             &METADATA_PREFIX,
             &tombstone_key(group),
+            /* header */ &[],
             &tombstone.encode(),
-            &[],
         );
-        self.database.write(batch.finish(), false)?;
+        self.database
+            .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
         self.apply_states.remove(group);
         let mut published = self.published.lock();
@@ -71,10 +73,11 @@ impl Store {
         batch.put(
             &METADATA_PREFIX,
             &tombstone_key(group),
+            /* header */ &[],
             &finished.encode(),
-            &[],
         );
-        self.database.write(batch.finish(), false)?;
+        self.database
+            .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
         self.published.lock().tombstones.insert(group, finished);
         Ok(())

@@ -1,4 +1,6 @@
-//! Replaces the whole state of a group, which is how a Raft snapshot is installed.
+//! Replaces the whole state of a group, which is how a Raft snapshot is installed. A *row* is one
+//! RocksDB key with its value, and a *keyspace* is a numeric prefix of RocksDB keys. `published` is
+//! the in-memory group state that readers see.
 //!
 //! SAFETY: a mixture of the two states is never visible.
 //! Claim:   reads, execution and a reopened store see either the old state or the new one.
@@ -7,8 +9,7 @@
 //!          memtables in order, so a crash leaves either the old row, or the new row with all of
 //!          the new state. Existing readers continue in the old keyspace, which is kept until they
 //!          finish.
-//! Assumes: the group's records are not executed or written during the switch
-//!          (`ApplyQueue::exclude`).
+//! Assumes: the group's log entries are not applied during the switch (`ApplyQueue::exclude`).
 //! Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
 //!          steps.
 
@@ -28,8 +29,8 @@ use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::TxnLocks;
 use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
 
-/// A replacement state that is still being written, identified by its keyspaces. A keyspace is a
-/// numeric prefix of RocksDB keys.
+/// A replacement state that is still being written, identified by its keyspaces: one for the client
+/// keys, and one for client sessions and other per-group rows.
 #[derive(Clone)]
 pub struct StagedState {
     pub(in crate::store) data_keyspace: Keyspace,
@@ -61,11 +62,11 @@ impl Store {
             (staged.data_keyspace.id(), staged.session_keyspace.id());
         for (key, value) in rows {
             let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
-            batch.put(&prefix, suffix, value, &[]);
+            batch.put(&prefix, suffix, /* header */ &[], value);
         }
         self.bytes_since_flush
             .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
-        self.database.write(batch.finish(), false)
+        self.database.write(batch.finish(), /* no_slowdown */ false)
     }
 
     /// Schedules the deletion of a staged state that will not be installed.
@@ -92,12 +93,13 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
-        // A pending write (a closed apply batch) may contain a split that creates this group, or a
-        // split of this group. Write it first.
+        // `closed_batches` holds executed log entries whose write to RocksDB is pending. They can
+        // be discarded only if they affect this group alone. If they belong to another group, or
+        // contain a split, write them first.
         let must_write_first =
             |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
         if writer.closed_batches.iter().any(must_write_first) {
-            self.write_closed(writer, false)?;
+            self.write_closed(writer, /* no_slowdown */ false)?;
         }
         let StagedState {
             data_keyspace,
@@ -149,8 +151,14 @@ impl Store {
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
         put_group_state(&mut batch, group, descriptor, applied);
-        batch.put(&METADATA_PREFIX, &log_base_key(group), log_base, &[]);
-        self.database.write(batch.finish(), false)?;
+        batch.put(
+            &METADATA_PREFIX,
+            &log_base_key(group),
+            /* header */ &[],
+            log_base,
+        );
+        self.database
+            .write(batch.finish(), /* no_slowdown */ false)?;
         self.flush_memtables()?;
         self.reload_flushed_indexes() // the flush also persisted all other groups
     }
@@ -171,7 +179,7 @@ impl Store {
         let mut batch = WriteBatchBuilder::default();
         batch.clear();
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
-        self.database.write(batch.finish(), false)
+        self.database.write(batch.finish(), /* no_slowdown */ false)
     }
 
     /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are

@@ -6,16 +6,16 @@ use rocksdb::ReadOptions;
 use crate::store::db::keys::{PREFIX_BYTES, StoredValue, range_rows};
 use crate::store::{Store, StoreError};
 
-/// The limits of one call, which takes a few milliseconds on a read thread.
+/// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
 const ROWS_MAX: usize = 16 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Store {
-    /// Scans the group's keys from `first` until it has seen `target_bytes` of live keys and
-    /// values, or reaches a limit. May read from disk.
+    /// Scans the group's keys from `first` until it has seen `target_bytes` of unexpired keys and
+    /// values, or reaches `ROWS_MAX` or `BYTES_MAX`. May read from disk.
     ///
-    /// Appends the number of live bytes, as a little-endian u32, and then the last key scanned.
-    /// Appends nothing if there are no keys.
+    /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
+    /// scanned. Appends nothing if there are no keys.
     pub fn measure_live_bytes(
         &self,
         group: u32,

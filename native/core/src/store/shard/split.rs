@@ -1,22 +1,24 @@
 //! Shard splits. The parent group hands some or all of its keys to a new child group. The rows stay
-//! under the same RocksDB key prefix (keyspace), so nothing is copied. A split passes through three
-//! steps:
+//! under the same RocksDB key prefix (keyspace), so nothing is copied. A *record* is a Raft log
+//! entry. An *apply batch* holds the effects of the records that a group has executed in memory but
+//! not yet written to RocksDB. A split passes through three steps:
 //!
 //! ```text
-//! execute   the split record (log entry) ends the apply batch, the group's unwritten effects
-//! write     one RocksDB write holds the apply batch, both `GroupState`s and the child's `LogBase`
+//! execute   the split record is validated, and becomes the last record of its apply batch
+//! write     one RocksDB write holds the apply batch, the metadata (`GroupState`) of both groups,
+//!           and the point at which the child's Raft log begins (`LogBase`)
 //! publish   the child becomes readable, and `take_split_children` reports it
 //! ```
 //! SAFETY: every key belongs to exactly one group at all times.
 //! Claim:   a crash leaves either the unsplit parent or both halves, and the effect of the record
 //!          depends only on the log.
 //! Why:     both group states are in one write batch. The split is validated against the key range
-//!          that the preceding records produced. Only the creation of the child's replica depends
-//!          on this node, which may already have received the child by snapshot, or have removed
-//!          it. The parent gives up the keys in either case.
-//! Assumes: no record after a split is executed until the split is written (`Busy`). Group states
-//!          are created and deleted only under the `writer` lock, and only after any pending write
-//!          that could create the same group has finished (`write_closed`).
+//!          that the preceding records produced. One thing differs between nodes: a node does not
+//!          create the child's replica if it has already received that replica by snapshot, or has
+//!          removed it. The parent gives up the keys regardless.
+//! Assumes: `Store::execute` fails with `Busy` after a split until the split is written. Group
+//!          states are created and deleted only under the `writer` lock, and only after any pending
+//!          write that could create the same group has finished (`write_closed`).
 //! Tested:  tests/store/split.rs; tests/engine/split.rs, which simulates a power failure at every
 //!          file operation.
 
@@ -72,7 +74,13 @@ impl Executor<'_> {
         let split =
             split.filter(|split| split.group != group && key_range.split(&split.key).is_some());
         if let Some(split) = &split {
-            self.emit_event(change::SPLIT, split.group.into(), &split.key, &[]);
+            // Notify watchers. The event's revision field carries the child's group id.
+            self.emit_event(
+                change::SPLIT,
+                split.group.into(),
+                &split.key,
+                /* value */ &[],
+            );
         }
         self.open_batch.split = split;
     }
@@ -93,8 +101,8 @@ impl PublishedState {
             .expect("the split was validated during execution");
         let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
         let data_keyspace = match parent_range.has_all_keys() {
-            // The first split: the child takes over all client keys with their keyspace, and the
-            // parent keeps only system keys.
+            // The cluster's first split: the child takes over all client keys with their keyspace.
+            // The parent's range stays unbounded, but now holds system keys (cluster metadata).
             true => self.keyspaces.allocate(),
             false => descriptor.data_keyspace.clone(),
         };
@@ -146,7 +154,12 @@ pub(in crate::store) fn put_group_state(
         key_range: KeyRange::clone(&descriptor.key_range),
         applied,
     };
-    batch.put(&METADATA_PREFIX, &state_key(group), &state.encode(), &[]);
+    batch.put(
+        &METADATA_PREFIX,
+        &state_key(group),
+        /* header */ &[],
+        &state.encode(),
+    );
 }
 
 /// Adds a split child's group state, transaction locks and log base to `batch`.
@@ -156,6 +169,7 @@ pub(in crate::store) fn put_split_child(
     child: &SplitChild,
 ) {
     put_group_state(batch, child.group, descriptor, child.applied);
+    // The difference from an empty lock table is all of the child's locks.
     descriptor.txn_locks.write_diff(
         &TxnLocks::default(),
         descriptor.session_keyspace.id(),
@@ -163,5 +177,10 @@ pub(in crate::store) fn put_split_child(
     );
     let conf = (child.applied.index, child.conf.clone());
     let log_base = LogBase::after(&child.applied, conf).encode();
-    batch.put(&METADATA_PREFIX, &log_base_key(child.group), &log_base, &[]);
+    batch.put(
+        &METADATA_PREFIX,
+        &log_base_key(child.group),
+        /* header */ &[],
+        &log_base,
+    );
 }

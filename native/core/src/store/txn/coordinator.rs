@@ -1,7 +1,10 @@
-//! The coordinator's steps of a cross-shard transaction (see `mod.rs` for the protocol). *Import*
-//! copies a participant's locked keys and values, the read set, into this group. *Decide* ends
-//! their use and returns the writes to them, the write set. *Forget* deletes the coordinator's
-//! record.
+//! The coordinator's steps of a cross-shard transaction (see `mod.rs` for the protocol). The
+//! coordinator is the shard that executes the transaction in its own log. *Import* copies the keys
+//! and values that a participant shard has locked, the read set, into this group. *Decide* stops
+//! commands from using the imported keys, and returns the writes to them, the write set; an empty
+//! write set is an abort. *Forget* deletes the coordinator's copy of the lock.
+//!
+//! Each step returns a revision and bytes as its result, or `None` if it is rejected.
 
 use std::sync::Arc;
 
@@ -12,9 +15,9 @@ use crate::command::Command;
 use crate::store::apply::executor::Executor;
 
 impl Executor<'_> {
-    /// Imports a participant's read set. Succeeds only in the term of the leader that requested the
-    /// lock, which is in `command.number`, and only at a revision above all revisions of the locked
-    /// keys.
+    /// Imports a participant's read set. `command.number` is the term of this group's leader when
+    /// it requested the lock, and must still be the current term. This command's `revision` must
+    /// exceed the lock's, so that later writes give the locked keys higher revisions than they had.
     pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let TxnPayload {
             lock_id,
@@ -29,6 +32,7 @@ impl Executor<'_> {
         if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
             return None;
         }
+        // The lock's `stage` is the term in which commands may use it.
         let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
         Arc::make_mut(&mut self.open_batch.txn_locks)
             .imported
@@ -36,9 +40,9 @@ impl Executor<'_> {
         Some(Default::default())
     }
 
-    /// Ends the use of the imported keys, by setting the lock's `stage` to zero. Returns the
-    /// highest revision in the requested chunk of the write set, and that chunk. An unknown lock
-    /// has an empty write set.
+    /// Sets the lock's `stage` to zero, after which commands can no longer use its keys. The write
+    /// set is returned in chunks, one per decide command: the result is the highest revision in
+    /// chunk `command.number`, and that chunk. An unknown lock has an empty write set.
     pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
         let (lock_id, chunk_index) = (
             LockId(command.value.try_into().ok()?),
@@ -65,6 +69,7 @@ impl Executor<'_> {
             Some([chunk, rest @ ..]) => (&chunk[..], rest.len() as u32),
             _ => (&[][..], 0),
         };
+        // Counts towards this log entry's limit on work (see `cost.rs`).
         self.budget.charge(chunk.len());
         let highest_revision = decode_items(chunk).map(|item| item.entry.revision).max();
         Some((
@@ -79,8 +84,7 @@ impl Executor<'_> {
         ))
     }
 
-    /// Deletes the coordinator's record of a lock, after the participants have applied the write
-    /// set.
+    /// Deletes the coordinator's copy of a lock, after the participants have applied the write set.
     pub(super) fn forget(&mut self, command: &Command<'_>) -> StepResult {
         let lock_id = LockId(command.value.try_into().ok()?);
         Arc::make_mut(&mut self.open_batch.txn_locks)

@@ -1,12 +1,14 @@
-//! Executes cross-shard batches on the coordinator, and decides which batches are blocked by
-//! transaction locks. A key is *imported* if another shard has locked it for this coordinator and
-//! sent its value (see `mod.rs`). The imported values are the *read set*, and the writes to them
-//! are the *write set*.
+//! Executes cross-shard batches of client commands on the coordinator, the shard that runs a
+//! transaction in its own log, and decides which batches are blocked by transaction locks. A key is
+//! *imported* if another shard has locked it for this coordinator and sent its value (see
+//! `mod.rs`). The imported values are the *read set*, and the writes to them are the *write set*.
+//! An *item* is one key of either set, with its value.
 //!
-//! A cross-shard command runs through the same code as any other command. First its imported
-//! entries are staged in the overlay, the in-memory layer of writes over RocksDB. After it has run,
-//! the overlay is rolled back, and each of its writes is routed: a write to a local key goes into
-//! the overlay again, and a write to an imported key goes into that lock's write set.
+//! A cross-shard command runs through the same code as any other command. First its imported values
+//! are *staged*: put into the overlay, the in-memory layer of writes over RocksDB. After the
+//! command has run, the overlay is rolled back, and each of the command's writes is routed. A write
+//! to a local key goes into the overlay again, and a write to an imported key goes into the write
+//! set of that key's lock.
 
 use std::sync::Arc;
 
@@ -17,12 +19,13 @@ use crate::store::apply::executor::Executor;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::{KeyRange, StoreError};
 
-/// If a command's writes exceed this size, only the last write of each key is kept. Every append,
-/// even of one byte, counts as a write of the whole value.
+/// If a command's writes exceed this size, only the last write of each key is kept. Small commands
+/// can reach it, because every append counts as a write of the whole value.
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
-/// The most bytes that a coordinator imports for one attempt (ts/kv/txn/lock-attempt.ts). A command
-/// that needs more fails with `OVER_LIMIT`, because a retry could not succeed.
+/// The most bytes that a coordinator imports for one attempt at a transaction
+/// (ts/kv/txn/lock-attempt.ts). A command that needs more fails with `OVER_LIMIT`, because a retry
+/// could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 impl TxnLocks {
@@ -55,8 +58,13 @@ impl TxnLocks {
         }: &Command<'_>,
     ) -> bool {
         match kind {
+            // A deleteRange's key and value are its bounds. With `u64::MAX`, locks of any revision
+            // block.
             kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
+            // A journal command writes to `key`, and to `key` followed by a big-endian number.
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
+            // Expiry postpones locked keys by itself, a watch start reads no key, and the steps of
+            // two-phase commit manage the locks.
             kind::EXPIRE | kind::RETAIN_CHANGES | kind::PREPARE..=kind::FORGET => false,
             _ => self.is_locked(key),
         }
@@ -66,7 +74,8 @@ impl TxnLocks {
     /// the others without waiting.
     pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
         let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
-        results.begin_batch(true, false, batch.header_count());
+        let (is_enabled, has_session) = (true, false);
+        results.begin_batch(is_enabled, has_session, batch.header_count());
         while let Some(command) = commands.next() {
             let with_sub_commands = std::iter::once(command)
                 .chain(commands.by_ref().take(command.sub_command_count.into()));
@@ -102,6 +111,7 @@ impl Executor<'_> {
             .last();
         let is_read_set_full =
             self.open_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
+        // If this command fills the read set by itself, a retry cannot help.
         let rejection = rejection.map(|rejected| {
             if is_read_set_full {
                 Outcome::rejected(OVER_LIMIT)
@@ -124,6 +134,8 @@ impl Executor<'_> {
         self.imported_first_write = usize::MAX;
         self.budget.charge(writes.len());
         decode_items(&writes).for_each(|item| self.route_write(item));
+        // On a thread that must not block, expensive work fails with `Busy` and is retried
+        // elsewhere.
         match self.context.mode.no_slowdown {
             true => self.budget.check_inline(),
             false => Ok(()),
@@ -153,8 +165,9 @@ impl Executor<'_> {
         })
     }
 
-    /// Stages the key's imported entry in the overlay, if the command needs to read it. Returns a
-    /// rejection if the command cannot run.
+    /// Stages the key's imported value in the overlay, if the command needs to read it. Returns a
+    /// rejection if the value is missing, or if the log entry has used up its limit on work
+    /// (`budget`).
     fn stage_imported_entry(&mut self, command: &Command<'_>) -> Option<Outcome> {
         let is_blind_write =
             matches!(command.kind, kind::PUT | kind::DELETE) && command.flags & flag::PREVIOUS == 0;
@@ -192,8 +205,8 @@ impl Executor<'_> {
             .collect();
         if writes.iter().map(TxnItem::encoded_len).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
             writes.sort_by_key(|item| item.key);
-            // Keep the last write of each key. A change of only the TTL keeps the state of the
-            // write before it.
+            // Keep the last write of each key. If that write changed only the TTL (`Touched`), keep
+            // the earlier write's `state`, so that a put is still reported as a put.
             writes.dedup_by(|later, kept| {
                 let is_same = later.key == kept.key;
                 match later.state {

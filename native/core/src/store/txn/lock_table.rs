@@ -1,12 +1,13 @@
 //! The cross-shard transaction locks of a group (see `mod.rs` for the protocol). A *prepared* lock
 //! is one that the group granted on its own keys, as a participant. An *imported* lock is one that
 //! it holds on another group's keys, as a coordinator, with their values and its writes to them
-//! (the *write set*). An *item* is one encoded key with its value (see `payload.rs`).
+//! (the *write set*). The *decide* step makes the write set final. An *item* is one encoded key
+//! with its value (see `payload.rs`).
 //!
-//! The locks are held in memory, and stored among the group's own rows in RocksDB. The table and
-//! each lock in it are copy-on-write. Undo therefore just restores the old table, every read
-//! snapshot has its own version, and a lock that begins and ends between two RocksDB writes is
-//! never stored.
+//! The locks are held in memory, and stored in RocksDB under the key prefix of the group's client
+//! sessions (`session_keyspace`). The table and each lock in it are copy-on-write. Undoing a failed
+//! execution therefore just restores the old table, and every read snapshot has its own version. A
+//! lock that begins and ends between two RocksDB writes is never stored.
 //!
 //! ```text
 //! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
@@ -35,8 +36,8 @@ pub(super) const TXN_LOCKS_MAX: usize = 4_096;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
-    /// The participant's replicated clock (log time) at the prepare step. The TTLs of the locked
-    /// keys are frozen at this time.
+    /// The participant's replicated clock (log time) when it locked the keys. Their TTLs do not
+    /// count down while the coordinator uses them. Zero in a lock that holds no values.
     pub(super) participant_time: u64,
     /// For a prepared lock, the number of write set chunks that the participant has applied so far.
     /// For an imported lock, the Raft term in which it may be used, or zero after the decide step.
@@ -70,7 +71,7 @@ impl TxnLock {
     ) -> Option<TxnLock> {
         let mut bytes = Vec::new();
         keys.for_each(|key| TxnItem::unread(key).encode_into(&mut bytes));
-        TxnLock::new(0, stage, bytes)
+        TxnLock::new(/* participant_time */ 0, stage, bytes)
     }
 
     fn item(&self, &(chunk, offset): &(usize, usize)) -> TxnItem<'_> {
@@ -120,8 +121,10 @@ impl TxnLock {
     /// Returns the reduced lock that is kept after the decide step. It has the write set, and only
     /// the lowest and the highest key, which are enough to find the participants.
     pub(super) fn decided(&self) -> TxnLock {
+        // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
-        let mut decided = TxnLock::from_keys(0, key_bounds).expect("a lock has at least one key");
+        let mut decided =
+            TxnLock::from_keys(/* stage */ 0, key_bounds).expect("a lock has at least one key");
         decided.chunks.extend_from_slice(self.write_set());
         decided
     }
@@ -154,9 +157,10 @@ impl TxnLocks {
         self.blocks_key(key, u64::MAX)
     }
 
-    /// Returns true if a read of `key` that must see all writes up to `revision` has to wait. That
-    /// is the case if the key is locked, and either the transaction may write it at or below
-    /// `revision`, or its write set is only partly applied. With `u64::MAX`, every lock blocks.
+    /// Returns true if a read of `key` that must see all writes up to `revision` has to wait for a
+    /// lock. A transaction's writes have revisions above that of its lock id, so a lock blocks if
+    /// its revision is below `revision`. It also blocks while its write set is partly applied. With
+    /// `u64::MAX`, every lock blocks.
     pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
@@ -325,7 +329,8 @@ pub struct TxnLockInfo {
 }
 
 impl Store {
-    /// Returns the group's prepared and imported locks in the applied state. Does no I/O.
+    /// Returns the group's prepared and imported locks, as of the last write to RocksDB. Does no
+    /// I/O.
     pub fn txn_locks(&self, group: u32) -> Vec<TxnLockInfo> {
         let txn_locks = self.applied_txn_locks(group);
         let all = txn_locks.prepared.iter().chain(&txn_locks.imported);
@@ -346,8 +351,9 @@ impl Store {
     }
 
     /// Finishes the transactions that have locked this group's keys, directly and without the Raft
-    /// log, in a store whose shards are being merged (see `merge.rs`). Applies the coordinators'
-    /// write sets to the keys for which `owns_key` is true, and deletes the group's lock rows.
+    /// log. Used while the shards of an offline store are merged (see `merge.rs`). Applies the
+    /// coordinators' write sets to the keys for which `owns_key` is true, and deletes the group's
+    /// lock rows.
     pub(in crate::store) fn resolve_txn_locks_offline(
         &self,
         group: u32,
@@ -359,6 +365,7 @@ impl Store {
             snapshot.descriptor().data_keyspace.id(),
         );
         let mut batch = WriteBatchBuilder::default();
+        // Reserves the batch's header, which a new builder lacks.
         batch.clear();
         for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
             let coordinator_locks = self.applied_txn_locks(lock_id.coordinator());
@@ -377,6 +384,7 @@ impl Store {
                     _ => batch.put_value(&data_prefix(keyspace), key, entry),
                 }
                 if entry.expires_at != NEVER {
+                    // A timer row schedules the key's expiry, and holds the due time in `revision`.
                     let timer = StoredValue {
                         revision: entry.expires_at,
                         expires_at: NEVER,
@@ -391,6 +399,6 @@ impl Store {
             descriptor.session_keyspace.id(),
             &mut batch,
         );
-        self.database.write(batch.finish(), false)
+        self.database.write(batch.finish(), /* no_slowdown */ false)
     }
 }

@@ -7,11 +7,13 @@
 //! coordinator            └─ import ── cross-shard batches ── decide ┘           └─ forget
 //!
 //! prepare   locks the keys and returns their values, the read set
-//! import    stores the read set, so that commands can use the keys as if they were local
-//! decide    ends that use, and returns the writes to the keys, the write set
-//! resolve   applies the write set and unlocks the keys
-//! forget    deletes the coordinator's record of the lock
+//! import    stores the lock with its read set, so that commands can use the keys as if local
+//! decide    stops commands from using the keys, and returns their writes, the write set
+//! resolve   applies one chunk of the write set; the last chunk unlocks the keys
+//! forget    deletes the coordinator's copy of the lock
 //! ```
+//! There is no vote on commit or abort: an aborted transaction has an empty write set.
+//!
 //! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches of
 //! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
 //! sets. `ts/kv/txn` proposes each step to the right group.
@@ -23,9 +25,9 @@
 //!          The coordinator uses the key from import until decide, and reveals the write set only
 //!          after that. A cross-shard batch therefore takes effect at its position in the
 //!          coordinator's log, like any other batch.
-//! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
-//!          forgotten only after all its keys are resolved (ts/kv/txn/lock-attempt.ts,
-//!          ts/kv/txn/resolve.ts).
+//! Assumes: once decide has run for a lock, even for one that is not imported yet, no import of
+//!          that lock follows. A lock is forgotten only after all its keys are resolved
+//!          (ts/kv/txn/lock-attempt.ts, ts/kv/txn/resolve.ts).
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
 mod coordinator;
@@ -44,8 +46,8 @@ use super::apply::executor::Executor;
 use super::apply::results::{Outcome, RETRY_LATER};
 use crate::command::{Command, kind};
 
-/// The revision and bytes that a step returns, or `None` if the step was rejected and changed
-/// nothing.
+/// The `revision` and value fields of a step's command result, whose meaning each step documents.
+/// `None` if the step was rejected and changed nothing.
 type StepResult = Option<(u64, Vec<u8>)>;
 
 impl Executor<'_> {
@@ -55,10 +57,15 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
+        // `budget` measures the bytes that commands have processed. On a thread that must not
+        // block, a small limit applies: beyond it the call fails with `Busy`, and is retried on
+        // another thread.
         if self.context.mode.no_slowdown {
             self.budget.check_inline()?;
         }
         let result = match command.kind {
+            // Once the log entry has used up its budget, take no new locks. The other steps still
+            // run, because they lead to the release of existing locks.
             _ if self.budget.rejection().is_some() && command.kind == kind::PREPARE => None,
             kind::PREPARE => self.prepare(command, revision)?,
             kind::IMPORT => self.import(command, revision),
@@ -67,7 +74,9 @@ impl Executor<'_> {
             _ => self.forget(command),
         };
         match result {
-            Some((revision, bytes)) => self.result_builder.push_entry(Some((revision, &bytes))),
+            Some((result_revision, bytes)) => self
+                .result_builder
+                .push_entry(Some((result_revision, &bytes))),
             None => self
                 .result_builder
                 .push_outcome(Outcome::rejected(RETRY_LATER)),

@@ -1,6 +1,10 @@
-//! The participant's steps of a cross-shard transaction (see `mod.rs` for the protocol). *Prepare*
-//! locks keys and returns their values, the read set. *Resolve* applies the coordinator's writes to
+//! The steps of a cross-shard transaction on a participant, a shard that has some of its keys (see
+//! `mod.rs` for the protocol). *Prepare* locks keys and returns their values, the read set, for the
+//! coordinator shard that executes the transaction. *Resolve* applies the coordinator's writes to
 //! them, the write set, and unlocks them.
+//!
+//! Each step returns a revision and bytes as its result, or `None` if it is rejected and may be
+//! retried.
 
 use std::sync::Arc;
 
@@ -15,9 +19,10 @@ use crate::store::apply::executor::Executor;
 use crate::store::db::keys::NEVER;
 
 impl Executor<'_> {
-    /// Locks the requested keys in order, for as long as they are in this shard and fit into one
-    /// payload, and returns the read set. Locks nothing if one of these keys is already locked.
-    /// `command.number` is the coordinator's group id.
+    /// Locks the requested keys in order, and returns the read set. Stops at the first key that is
+    /// in another shard, does not fit into the result, or exceeds the log entry's limit on work
+    /// (`budget`). Locks nothing if it reaches a key that is already locked. `command.number` is
+    /// the coordinator's group id.
     pub(super) fn prepare(
         &mut self,
         command: &Command<'_>,
@@ -45,7 +50,10 @@ impl Executor<'_> {
             item.encode_into(&mut read_set);
             count += 1;
         }
-        let lock = TxnLock::from_keys(0, decode_items(&read_set).map(|item| item.key));
+        let lock = TxnLock::from_keys(
+            /* stage */ 0,
+            decode_items(&read_set).map(|item| item.key),
+        );
         let Some(lock) = lock.filter(|_| self.open_batch.txn_locks.prepared.len() < TXN_LOCKS_MAX)
         else {
             return Ok(None);
@@ -66,22 +74,27 @@ impl Executor<'_> {
     }
 
     /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
-    /// the last chunk. Returns the end of this shard's range, where the next shard begins.
+    /// the last chunk. Returns the end of this shard's range: a split may have moved the other
+    /// locked keys to the shard that begins there.
     ///
     /// `payload.number` is the index of the chunk, `payload.count` is the number of chunks after
     /// it, and `lock.stage` is the index of the next chunk to apply.
     ///
     /// SAFETY: any node may deliver a chunk, at any time and more than once.
-    /// Claim:   each write is applied once, in order, and with a revision below this group's
-    ///          current one.
+    /// Claim:   each write is applied once and in order. It keeps the revision that the coordinator
+    ///          gave it, and later writes in this group have higher revisions.
     /// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
-    ///          its revisions are below the current one. Lock ids are never reused.
+    ///          its revisions are below that of this command. Lock ids are never reused.
     /// Tested:  tests/store/txn.rs
     pub(super) fn resolve(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
         let payload = TxnPayload::decode(command.value)?;
-        let success = Some((0, self.context.descriptor.key_range.end.clone()));
+        let success = Some((
+            /* revision */ 0,
+            self.context.descriptor.key_range.end.clone(),
+        ));
         let lock = self.open_batch.txn_locks.prepared.get(&payload.lock_id);
         let Some(lock) = lock.filter(|lock| lock.stage <= payload.number).cloned() else {
+            // A duplicate: this chunk was already applied.
             return success;
         };
         if lock.stage < payload.number
@@ -100,7 +113,9 @@ impl Executor<'_> {
         success
     }
 
-    /// Writes one item of a read set or write set to its key, and updates the key's expiry timer.
+    /// Writes one key of a read set or write set to this group, and updates the timer that
+    /// schedules the key's expiry. `Unread` is a key without a value, `Touched` is a change of only
+    /// the TTL, and `cause` is the reason for the write that watchers see.
     pub(super) fn write_item(
         &mut self,
         TxnItem {
@@ -122,7 +137,7 @@ impl Executor<'_> {
         let write = self.open_batch.overlay.last_write();
         (write.cause, write.is_touch) = (cause, state == ItemState::Touched);
         match (state, entry.expires_at) {
-            (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, NEVER),
+            (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, /* due */ NEVER),
             (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }
     }

@@ -1,6 +1,7 @@
 //! The encoding of the data that the shards of a cross-shard transaction exchange (see `mod.rs`). A
-//! *read set* carries the values of locked keys from a participant to the coordinator, and a *write
-//! set* carries the new values back. Numbers are little-endian.
+//! participant shard locks keys with a *prepare* command. A *read set* carries their values to the
+//! coordinator shard, and a *write set* carries the new values back, in one or more *chunks*.
+//! Numbers are little-endian.
 //!
 //! ```text
 //! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
@@ -54,7 +55,8 @@ pub(super) enum ItemState {
 #[derive(Clone, Copy)]
 pub(super) struct TxnItem<'p> {
     pub(super) state: ItemState,
-    /// The cause of the write that is reported to watchers (see `change_log::cause`).
+    /// Why the key changed, as reported to watchers: zero for an ordinary write, or else expiry or
+    /// a Redis command (see `change_log::cause`).
     pub(super) cause: u8,
     pub(super) key: &'p [u8],
     pub(super) entry: StoredValue<'p>,
@@ -88,8 +90,8 @@ impl<'p> TxnItem<'p> {
         }
     }
 
-    /// Converts the expiry time between two groups' clocks, so that the TTL remaining at `to`
-    /// equals the TTL that remained at `from`.
+    /// Converts the expiry time from one group's clock to another's, and preserves the remaining
+    /// TTL. `from` and `to` are the readings of the two clocks at the same moment.
     pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
         if self.entry.expires_at != NEVER {
             self.entry.expires_at = self

@@ -6,15 +6,19 @@ use crate::command::limits::CHANGE_LOG_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::apply::executor::Executor;
 
-/// If the changes of one record (log entry) exceed this size, the change log stops recording. Even
-/// a small record can do this, because every append logs the whole value.
+/// If the changes of one record (Raft log entry) exceed this size, the change log stops recording.
+/// Even a small record can reach it, because a command that appends to a value logs the whole new
+/// value.
 const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log while executing on a thread that
-/// must not block (`ApplyMode::no_slowdown`).
+/// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
+/// retried on another thread.
 const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
-    /// Logs the writes of a finished command, which begin at overlay position `first_write`.
+    /// Logs the writes of a finished command. `open_batch` holds the effects that are not yet in
+    /// RocksDB, and its `overlay` lists the writes; this command's writes begin at index
+    /// `first_write`. Writes to system keys (cluster metadata) are not logged.
     #[inline]
     pub(in crate::store) fn capture_writes(
         &mut self,
@@ -27,6 +31,7 @@ impl Executor<'_> {
         for write in &overlay.writes()[first_write..] {
             let (kind, value) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..]),
+                // A touch changes only the key's TTL.
                 Some(_) if write.is_touch => (change::TOUCH, &[][..]),
                 Some(value) => (change::PUT, value),
             };
@@ -60,7 +65,7 @@ impl Executor<'_> {
     ) {
         let change = Change {
             kind,
-            cause: 0,
+            cause: 0, // no special cause, such as expiry
             revision,
             key,
             value,
@@ -68,10 +73,10 @@ impl Executor<'_> {
         self.open_batch.change_log.push(change, self.time);
     }
 
-    /// Keeps the change log recording for another retention period, and adds a command result that
-    /// tells the client where to start watching. The result's revision field holds the end position
-    /// of the change log. Its value holds the group id, the cluster id and the end of the key
-    /// range.
+    /// Keeps the change log recording for another `CHANGE_LOG_RETENTION_MS`, and adds a command
+    /// result that tells the client where to start watching. The result reuses the encoding of a
+    /// stored value: its revision field holds the end position of the change log, and its value
+    /// holds the group id, the cluster id and the end of the key range.
     pub(in crate::store) fn return_change_log_position(&mut self) {
         let position = self.open_batch.change_log.extend_recording(self.time);
         let (group, end) = (

@@ -1,17 +1,17 @@
-//! The change log of a group, from which watches are served. It is one byte stream, stored in
+//! The change log of a Raft group, from which watches are served. It is one byte stream, stored in
 //! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
 //! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
 //! separate *head* row holds the stream's bounds. All times are log time, the replicated clock that
 //! each Raft entry carries.
 //!
 //! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
-//! watchers pays nothing.
+//! watchers pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
 //!
 //! SAFETY: a watcher never misses a change silently.
-//! Claim:   if a position is at or above `floor`, the log between it and `end` holds every change
-//!          since the position was issued.
+//! Claim:   if a position is at or above `floor`, the oldest readable position, then the log
+//!          between it and `end` holds every change since the position was issued.
 //! Why:     positions come from `extend_recording`, or from reading forward from such a position.
-//!          The first change that is not recorded moves `floor` past all of them.
+//!          The first change that is not recorded moves `floor` past every position issued so far.
 //! Assumes: the pages and the head are written in the same write batch as the changes themselves.
 //! Tested:  tests/store/change_log.rs
 
@@ -33,13 +33,16 @@ pub(in crate::store) mod change {
     pub const PUT: u8 = 1;
     pub const DELETE: u8 = 2;
     pub const SPLIT: u8 = 3;
+    /// Only the key's TTL changed.
     pub const TOUCH: u8 = 4;
+    /// A client's request for a lock is now first in the queue of a free lock.
     pub const LOCK_AVAILABLE: u8 = 5;
+    /// A Redis pub/sub message.
     pub const MESSAGE: u8 = 6;
 }
 
-/// The values of `ChangeHeader.cause`. Zero is an ordinary write, and higher values identify Redis
-/// commands.
+/// The values of `ChangeHeader.cause`, which says why a key changed. Zero is an ordinary write, and
+/// values above `EXPIRED` identify Redis commands.
 pub(in crate::store) mod cause {
     pub const EXPIRED: u8 = 1;
 }
@@ -139,14 +142,14 @@ pub(in crate::store) fn parse_page(
     }
 }
 
-/// The in-memory tail of a change log. It includes the changes of the open apply batch, which are
-/// executed but not yet written to RocksDB.
+/// The in-memory tail of a change log. It includes the changes that are executed but not yet added
+/// to a RocksDB write batch.
 #[derive(Default)]
 pub(in crate::store) struct ChangeLog {
     head: ChangeLogHead,
-    /// The head as of the last closed apply batch.
+    /// The head as of the last `add_to_write_batch`.
     closed_head: ChangeLogHead,
-    /// The bytes from the start of the page that contains `closed_head.end`.
+    /// The bytes from the start of the page that contains `last_batched_head.end`.
     tail: Vec<u8>,
     /// For each page of `tail` in which a change begins, the position of the first such change.
     first_change_positions: Vec<u64>,
@@ -178,8 +181,8 @@ impl ChangeLog {
         })
     }
 
-    /// Returns an empty change log for the new group that a split creates. It records for as long
-    /// as this one does.
+    /// Returns an empty change log for the new group that a shard split creates. It inherits this
+    /// log's recording deadline.
     pub(in crate::store) fn for_split_child(&self) -> ChangeLog {
         let mut child = ChangeLog::default();
         child.head.record_until = self.head.record_until;
@@ -190,7 +193,7 @@ impl ChangeLog {
         self.head
     }
 
-    /// Returns the size of the changes in the open apply batch.
+    /// Returns the size of the changes since the last `add_to_write_batch`.
     pub(in crate::store) fn pending_bytes(&self) -> usize {
         (self.head.end - self.closed_head.end) as usize
     }
@@ -258,8 +261,9 @@ impl ChangeLog {
         self.head = old_head;
     }
 
-    /// Adds the changed head and pages to `batch`, and deletes obsolete pages. Afterwards exactly
-    /// the pages from `floor` to `end` are stored, regardless of apply batch boundaries.
+    /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
+    /// exactly the pages from `floor` to `end` are stored, however often this method was called.
+    /// `session_keyspace` is the RocksDB key prefix of the group's own rows.
     pub(in crate::store) fn close(
         &mut self,
         session_keyspace: u32,
@@ -273,8 +277,8 @@ impl ChangeLog {
         write_batch.put(
             &prefix,
             &[CHANGE_LOG_HEAD_TAG],
+            /* header */ &[],
             head.encode().as_flattened(),
-            &[],
         );
         for page_number in
             old_head.floor / PAGE_BYTES..first_page.min(old_head.end.div_ceil(PAGE_BYTES))
@@ -296,6 +300,7 @@ impl ChangeLog {
                 page,
             );
         }
+        // Keep only the last, partly filled page in memory.
         self.first_change_positions = self.first_change_positions.pop().into_iter().collect();
         self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
         self.closed_head = head;

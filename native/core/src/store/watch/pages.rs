@@ -1,15 +1,17 @@
-//! Serves watches. A watcher polls for *pages* of changes, which come from the group's change log:
-//! a stored byte stream in which a *position* is a byte offset (see `change_log.rs`). A watcher may
-//! also ask for the *initial keys*, the keys that already exist. They are sent in key order,
-//! interleaved with the changes, and `next_unsent_key` marks how far they have been sent.
+//! Serves watches. A watcher polls for *pages* of changes, which come from the Raft group's change
+//! log: a stored byte stream in which a *position* is a byte offset (see `change_log.rs`). A
+//! watcher may also ask for the *initial keys*, the keys that already exist. They are sent in key
+//! order, interleaved with the changes. `next_unsent_key` marks how far they have been sent, and is
+//! empty when none remain.
 //!
 //! SAFETY: there is no gap between the initial keys and the stream of changes.
 //! Claim:   a watcher that applies all pages in order knows the value, as of the last page's
 //!          position, of every key below `next_unsent_key`.
 //! Why:     a page includes changes only for keys below `next_unsent_key`. More initial keys are
-//!          added only to a page that reached the end of the change log, and they come from the
-//!          same read snapshot.
-//! Assumes: a shard split ends a page, so the group still serves the range when keys are added.
+//!          added only to a page that reached the end of the change log, and the keys and the
+//!          changes are read from the same RocksDB snapshot.
+//! Assumes: a page ends at a shard split. A page that reaches the end of the log thus contains no
+//!          split, and the group still serves the watched range.
 //! Tested:  tests/store/change_log.rs
 
 use flatbuffers::FlatBufferBuilder;
@@ -27,7 +29,8 @@ use crate::store::{ReadSnapshot, Store, StoreError};
 
 /// The most bytes of changes or keys that are scanned for one page.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
-/// A page may grow to this size to keep the changes of one command together.
+/// A page may grow to this size to keep the changes of one command together. It leaves room in the
+/// response for `next_unsent_key` and the other fields.
 const CHANGES_BYTES_MAX: usize = REPLY_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
 impl Store {
@@ -40,6 +43,7 @@ impl Store {
         let parsed = parse_changes(request)?;
         let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
         let prefix = session_prefix(snapshot.descriptor().session_keyspace.id());
+        // The head row holds the bounds of the change log: `floor` is its oldest readable position.
         let head =
             ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
         if parsed.position < head.floor {
@@ -52,6 +56,7 @@ impl Store {
             changes: Vec::new(),
         };
         let mut reader = ChangeLogReader::open(&snapshot, parsed.position, head.end)?;
+        // A request that selects no kinds of change only learns the end of the change log.
         let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
         if is_caught_up && !parsed.next_unsent_key.is_empty() {
             page.add_initial_keys(&snapshot)?;
@@ -149,12 +154,12 @@ impl ChangePageBuilder<'_> {
                 self.add(
                     Change {
                         kind: change::PUT,
-                        cause: 0,
+                        cause: 0, // no special cause, such as expiry
                         revision,
                         key,
                         value,
                     },
-                    0,
+                    /* position (none for an initial key) */ 0,
                 );
             }
             rows.next();
@@ -191,19 +196,20 @@ impl ChangePageBuilder<'_> {
     }
 }
 
-/// Reads a change log sequentially. Its pages are the fixed-size rows in which the log is stored,
-/// not the pages that are sent to watchers.
+/// Reads a change log sequentially. The log is stored in fixed-size RocksDB rows, the *stored
+/// pages*, which are unrelated to the pages that are sent to watchers.
 struct ChangeLogReader<'v> {
     snapshot: &'v ReadSnapshot,
     end: u64,
-    /// The position of `bytes[0]`. It is always at a page boundary.
+    /// The position of `bytes[0]`. It is always the start of a stored page.
     buffer_start: u64,
     bytes: Vec<u8>,
 }
 
 impl<'v> ChangeLogReader<'v> {
     /// Fails with `HistoryLost` unless a change begins at `position`. A value can contain bytes
-    /// that resemble a change header, so this walks forward from the first change of the page.
+    /// that resemble a change header, so this walks forward from the first change of the stored
+    /// page.
     fn open(
         snapshot: &'v ReadSnapshot,
         position: u64,
@@ -264,8 +270,8 @@ impl<'v> ChangeLogReader<'v> {
         Ok(&self.bytes[offset..offset + length])
     }
 
-    /// Appends the next page to the buffer. Returns the position of the first change that begins in
-    /// that page, if any.
+    /// Appends the next stored page to the buffer. Returns the position of the first change that
+    /// begins in it, if any.
     fn load_next_page(&mut self) -> Result<Option<u64>, StoreError> {
         let prefix = session_prefix(self.snapshot.descriptor().session_keyspace.id());
         let page_number = (self.buffer_start + self.bytes.len() as u64) / PAGE_BYTES;
