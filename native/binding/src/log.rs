@@ -166,7 +166,7 @@ impl Engine {
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
     pub fn write(&self) -> Result<(), ErrorCode> {
-        self.handle.write().map_err(to_js_error)
+        self.handle.start_wal_write().map_err(to_js_error)
     }
 
     /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
@@ -221,7 +221,7 @@ impl Engine {
     ) -> Result<(), ErrorCode> {
         let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
         self.handle
-            .fetch(group, from, to, max_bytes as usize, tag)
+            .fetch_records(group, from, to, max_bytes as usize, tag)
             .map_err(to_js_error)
     }
 
@@ -230,7 +230,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
         self.handle
-            .truncate(group, to_u64("index", index)?)
+            .allow_compaction(group, to_u64("index", index)?)
             .map_err(to_js_error)
     }
 
@@ -239,7 +239,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
         self.handle
-            .durable(group)
+            .durable_log(group)
             .map(EngineDurable::from)
             .map_err(to_js_error)
     }
@@ -255,7 +255,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
         self.handle
-            .compacted(group)
+            .compacted_index(group)
             .map(to_js_number)
             .map_err(to_js_error)
     }

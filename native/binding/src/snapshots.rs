@@ -128,7 +128,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
         self.handle
-            .read_snapshot(&parse_snapshot_id(&id)?, chunk, tag)
+            .read_snapshot_part(&parse_snapshot_id(&id)?, chunk, tag)
             .map_err(to_js_error)
     }
 

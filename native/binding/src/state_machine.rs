@@ -128,7 +128,7 @@ impl Engine {
         request: Uint8ArraySlice<'_>,
     ) -> Result<(), ErrorCode> {
         self.handle
-            .changes(group, tag, &request)
+            .read_changes(group, tag, &request)
             .map_err(to_js_error)
     }
 
@@ -152,7 +152,7 @@ impl Engine {
     /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
     pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.expired(group, tag).map_err(to_js_error)
+        self.handle.find_expired(group, tag).map_err(to_js_error)
     }
 
     /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.

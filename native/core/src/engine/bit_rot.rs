@@ -10,7 +10,7 @@ use crate::sys::{MemoryFileSystem, Prng};
 use crate::wal::{FrameLocation, durable_frames};
 
 /// CRC32C always detects up to three flipped bits, so the injected corruption never goes unnoticed.
-const BITS_MAX: u64 = 3;
+const FLIPPED_BITS_MAX: u64 = 3;
 
 /// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame. Only frames that
 /// later WAL data proves to be durable qualify, because recovery takes damage in the others for a
@@ -31,7 +31,7 @@ pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
     }
     let mut random = Prng::new(seed);
     let frame = &frames[random.below(frames.len() as u64) as usize];
-    let flip_count = 1 + random.below(BITS_MAX);
+    let flip_count = 1 + random.below(FLIPPED_BITS_MAX);
     let length = frame.bytes.end - frame.bytes.start;
     let bits: BTreeSet<(u64, u8)> = (0..flip_count)
         .map(|_| {

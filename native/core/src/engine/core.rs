@@ -36,7 +36,7 @@ pub(crate) struct Group {
     /// The last index executed, whether or not it has been written to RocksDB.
     pub executed: AtomicU64,
     /// The last index whose command results were queued for delivery to JavaScript.
-    pub acknowledged: AtomicU64,
+    pub results_queued: AtomicU64,
     /// The last index written to RocksDB, and so visible to reads.
     pub applied: AtomicU64,
     /// The key-value revision, a counter of the group's commands, as of the `applied` index.
@@ -68,7 +68,7 @@ impl Group {
         Group {
             id,
             executed: AtomicU64::new(applied),
-            acknowledged: AtomicU64::new(applied),
+            results_queued: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
             revision: AtomicU64::new(revision),
             compactable_index: AtomicU64::new(0),
@@ -127,7 +127,7 @@ impl Group {
             confs.sort_by_key(|(conf_index, _)| *conf_index);
         }
         self.revision.store(applied.revision, Ordering::Release);
-        self.acknowledged.store(applied.index, Ordering::Release);
+        self.results_queued.store(applied.index, Ordering::Release);
         self.executed.store(applied.index, Ordering::Release);
         self.applied.store(applied.index, Ordering::Release);
     }

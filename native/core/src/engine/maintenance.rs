@@ -200,7 +200,7 @@ fn write_incarnations(core: &Core) {
 /// the store must be flushed now.
 fn release_reserve_if_low(core: &Core) -> bool {
     // A reserve of the minimum size is kept, because the next start needs that space.
-    let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::RESERVE_BYTES
+    let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::BASE_RESERVE_BYTES
         && reserve::is_space_low(&core.dir, core.store.unflushed_bytes());
     if is_low {
         reserve::release(&*core.fs, &core.dir);
@@ -214,7 +214,7 @@ fn release_reserve_if_low(core: &Core) -> bool {
 fn refill_reserve(core: &Core) {
     let target = match &core.options.memory_disk {
         None => reserve::target_bytes(core.store.unflushed_bytes()),
-        Some(_) => reserve::RESERVE_BYTES,
+        Some(_) => reserve::BASE_RESERVE_BYTES,
     };
     if core.reserved_bytes.load(Ordering::Relaxed) < target {
         let reserved = reserve::reserve_up_to(&*core.fs, &core.dir, target);

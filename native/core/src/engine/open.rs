@@ -78,7 +78,7 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     }
     let opened = open_locked(options, dir.clone(), fs.clone(), in_memory_disk, lock);
     if is_formatted || opened.is_ok() {
-        let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::RESERVE_BYTES);
+        let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::BASE_RESERVE_BYTES);
         if let Ok((core, _)) = &opened {
             core.reserved_bytes.store(reserved, Ordering::Relaxed);
         }

@@ -39,7 +39,7 @@ pub(crate) enum ReadRequest {
         bytes: usize,
     },
     /// The encoded log entries `from..=to`: whole entries up to `bytes_max`, but at least one.
-    Fetch {
+    LogEntries {
         group: u32,
         from: u64,
         to: u64,
@@ -65,7 +65,7 @@ impl ReadRequest {
             }
             ReadRequest::Expired { .. } => 0,
             ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
-            ReadRequest::Fetch { bytes_max, .. } => *bytes_max,
+            ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
             ReadRequest::SnapshotPart { bytes, .. } => *bytes,
         }
     }
@@ -175,7 +175,7 @@ fn serve(core: &Core, job: Job) {
             .store
             .measure_live_bytes(group, &start_key, bytes, &mut response.bytes)
             .map_err(|e| store_error(&e)),
-        ReadRequest::Fetch {
+        ReadRequest::LogEntries {
             group,
             from,
             to,

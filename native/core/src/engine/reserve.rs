@@ -26,23 +26,23 @@ use crate::sys::{self, FileSystem, OpenMode};
 pub(super) const RESERVE_FILE: &str = "reserve";
 /// The size of the reserve while little data is unflushed: the space needed to open the data
 /// directory.
-pub(super) const RESERVE_BYTES: u64 = 1024 * 1024;
+pub(super) const BASE_RESERVE_BYTES: u64 = 1024 * 1024;
 /// If even this size does not fit, `reserve_up_to` creates no file.
-const RESERVE_BYTES_MIN: u64 = 64 * 1024;
+const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. It is
 /// one step larger than needed, to leave room for further writes.
 pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
     match unflushed_bytes {
-        0..RESERVE_BYTES => RESERVE_BYTES,
+        0..BASE_RESERVE_BYTES => BASE_RESERVE_BYTES,
         _ => unflushed_bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES,
     }
 }
 
 /// Returns true if the free space, not counting the reserve, is too small to flush the store.
 pub(super) fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
-    unflushed_bytes >= RESERVE_BYTES
+    unflushed_bytes >= BASE_RESERVE_BYTES
         && sys::free_bytes(dir).is_some_and(|free| free < unflushed_bytes)
 }
 
@@ -56,7 +56,7 @@ pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
 /// reserved, which may be 0. Never fails, because the reserve is best effort.
 pub(crate) fn reserve_up_to(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
     let mut bytes = target;
-    while bytes >= RESERVE_BYTES_MIN {
+    while bytes >= SMALLEST_ATTEMPT_BYTES {
         release(fs, dir);
         if allocate(fs, dir, bytes).is_ok() {
             return bytes;
@@ -73,9 +73,9 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
     let mut offset = file.len()?;
     if offset < bytes {
         // This file system does not support preallocation, so write zeros.
-        let zeros = vec![0; RESERVE_BYTES as usize];
+        let zeros = vec![0; BASE_RESERVE_BYTES as usize];
         while offset < bytes {
-            let length = RESERVE_BYTES.min(bytes - offset);
+            let length = BASE_RESERVE_BYTES.min(bytes - offset);
             sys::write_all_at(
                 &*file,
                 offset,

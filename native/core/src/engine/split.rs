@@ -43,7 +43,7 @@ pub(super) fn has_unreported_child(core: &Core) -> bool {
 /// It does not wait until the child's log base (the position after which its log starts) is
 /// durable. This is safe because the WAL orders the child's later writes after the base, and the
 /// store keeps a copy of the base for crash recovery.
-pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
+pub(super) fn start_and_report_children(core: &Core) -> Result<(), EngineError> {
     // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
     // store or in this list.
     let mut unreported = core.split_children.unreported.lock();

@@ -22,7 +22,7 @@ pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {
 }
 
 /// Checks that a key is not empty, and that the key and its value are within the size limits.
-pub(super) fn validate_entry(key: &[u8], value_bytes: usize) -> RedisResult<()> {
+pub(super) fn validate_key_value(key: &[u8], value_bytes: usize) -> RedisResult<()> {
     if key.is_empty() {
         return command_error("the key is empty");
     }

@@ -4,7 +4,7 @@
 //! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
 //! `Event`, which selects the keyspace notification that subscribers receive.
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry, validate_size};
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value, validate_size};
 use super::expiry::TimeUnit;
 use super::{Event, RedisError, RedisResult, Reply, Request, command_error, glob};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -195,7 +195,7 @@ impl Request<'_> {
         expires: Option<u64>,
         event: Event,
     ) -> RedisResult<()> {
-        validate_entry(key, value.len())?;
+        validate_key_value(key, value.len())?;
         self.keys.put(key, value, expires, event)
     }
 
@@ -221,7 +221,7 @@ impl Request<'_> {
         if from == to || (!overwrite && self.keys.get(to)?.is_some()) {
             return Ok(false);
         }
-        validate_entry(to, /* value_bytes */ 0)?;
+        validate_key_value(to, /* value_bytes */ 0)?;
         self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
         Ok(true)

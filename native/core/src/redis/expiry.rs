@@ -96,13 +96,13 @@ impl Request<'_> {
         time: &[u8],
         conditions: &[&[u8]],
     ) -> RedisResult {
-        let mut is_set = [false; 4];
+        let mut is_option_given = [false; 4];
         for condition in conditions {
             match ["nx", "xx", "gt", "lt"]
                 .iter()
                 .position(|option| *option == lowercase_name(condition))
             {
-                Some(position) => is_set[position] = true,
+                Some(position) => is_option_given[position] = true,
                 None => {
                     return command_error(format!(
                         "Unsupported option {}",
@@ -111,7 +111,7 @@ impl Request<'_> {
                 }
             }
         }
-        let [nx, xx, gt, lt] = is_set;
+        let [nx, xx, gt, lt] = is_option_given;
         if nx && (xx || gt || lt) {
             return command_error(
                 "NX and XX, GT or LT options at the same time are not compatible",

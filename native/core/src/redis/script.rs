@@ -34,14 +34,14 @@ impl Request<'_> {
         let Ok(key_count) = usize::try_from(integer(key_count)?) else {
             return command_error("Number of keys can't be negative");
         };
-        let Some((keys, args)) = keys_and_args.split_at_checked(key_count) else {
+        let Some((key_names, args)) = keys_and_args.split_at_checked(key_count) else {
             return command_error("Number of keys can't be greater than number of args");
         };
         let (code, no_writes) = self.strip_shebang(source)?;
         let mut script = Script {
             request: self,
             source,
-            input: [keys, args],
+            input: [key_names, args],
             is_read_only: is_read_only || no_writes,
             resp3: false,
             reply: Reply::Null,

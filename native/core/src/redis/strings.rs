@@ -3,7 +3,7 @@
 //! `self.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
 //! `Event`, which selects the keyspace notification that subscribers receive.
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry};
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
 use super::expiry::TimeUnit;
 use super::{Event, RedisResult, Reply, Request, command_error};
 
@@ -22,7 +22,7 @@ fn to_float(arg: &[u8]) -> RedisResult<f64> {
 type OptionGroup<'w> = (String, &'w [u8]);
 
 /// Parses the options of SET into three groups: the condition, the TTL and GET.
-fn set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[OptionGroup<'w>; 3]> {
+fn parse_set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[OptionGroup<'w>; 3]> {
     let mut chosen = <[OptionGroup<'w>; 3]>::default();
     let mut args = args.iter().copied();
     while let Some(name) = args.next().map(lowercase_name) {
@@ -75,7 +75,8 @@ impl Request<'_> {
         value: &[u8],
         options: &[&[u8]],
     ) -> RedisResult {
-        let [(condition, expected), (ttl_option, time), (get_option, _)] = set_options(options)?;
+        let [(condition, expected), (ttl_option, time), (get_option, _)] =
+            parse_set_options(options)?;
         let expires_at = TimeUnit::from_option(&ttl_option)
             .map(|unit| self.positive_expiry_time(command_name, unit, time))
             .transpose()?;
@@ -132,7 +133,7 @@ impl Request<'_> {
             ));
         };
         for [key, value] in pairs {
-            validate_entry(key, value.len())?;
+            validate_key_value(key, value.len())?;
             if only_if_none_exist && self.keys.get(key)?.is_some() {
                 return Ok(false);
             }
@@ -193,7 +194,7 @@ impl Request<'_> {
         let (mut value, expires) = self.value_or_empty(key)?;
         if !patch.is_empty() {
             let end = offset + patch.len();
-            validate_entry(key, end)?;
+            validate_key_value(key, end)?;
             value.resize(end.max(value.len()), 0);
             value[offset..end].copy_from_slice(patch);
             self.put(key, &value, expires, Event::SetRange)?;

@@ -125,9 +125,9 @@ impl Header {
         if length != bytes.len() {
             return Err(damaged((12, "the header length does not match")));
         }
-        let end = length - HEADER_SUFFIX_BYTES;
-        let checksum = get_u32(bytes, end);
-        if crc32c::crc32c(&bytes[..end]) != checksum {
+        let checksum_offset = length - HEADER_SUFFIX_BYTES;
+        let checksum = get_u32(bytes, checksum_offset);
+        if crc32c::crc32c(&bytes[..checksum_offset]) != checksum {
             return Err(damaged((0, "header checksum mismatch")));
         }
         let found = get_u32(bytes, 8);
@@ -141,7 +141,7 @@ impl Header {
         let chunk_bytes_max = get_u32(bytes, 16) as usize;
         let bounds = get_u32(bytes, 124);
         let lengths = [get_u32(bytes, 120), bounds & 0x7fff, bounds >> 15 & 0x7fff];
-        let mut remaining = &bytes[HEADER_FIXED_BYTES..end];
+        let mut remaining = &bytes[HEADER_FIXED_BYTES..checksum_offset];
         let mut fields = lengths.map(|length| {
             let field = remaining.split_off(..length as usize);
             field.map(<[u8]>::to_vec)
@@ -150,7 +150,7 @@ impl Header {
             return Err(damaged((0, "the header is malformed")));
         };
         // The padding and the four bytes after the checksum must be zero.
-        let zeros = [remaining, &bytes[end + 4..]];
+        let zeros = [remaining, &bytes[checksum_offset + 4..]];
         if remaining.len() >= 8
             || chunk_bytes_max > CHUNK_BYTES_READ_MAX
             || bounds >> 30 & 1 != 0

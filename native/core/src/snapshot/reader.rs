@@ -63,12 +63,12 @@ impl Reader {
         file: &Arc<dyn File>,
         path: &Path,
         from: u64,
-        length: u64,
+        file_length: u64,
     ) -> Result<Reader, SnapshotError> {
         let scanner = PartScanner {
             file: &**file,
             path,
-            file_length: length,
+            file_length,
         };
         let header = scanner.read_header(from)?;
         let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
@@ -137,7 +137,7 @@ impl Reader {
     pub fn read_part(&self, part_number: u32, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let start = out.len();
         let part_number = part_number as usize;
-        let read = self.read_raw(part_number, out).and_then(|()| {
+        let read = self.read_unverified(part_number, out).and_then(|()| {
             let part = &out[start..];
             let verified = match part_number {
                 0 => {
@@ -160,7 +160,7 @@ impl Reader {
         read
     }
 
-    fn read_raw(&self, part_number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
+    fn read_unverified(&self, part_number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let Some(&[from, to]) = self.offsets.get(part_number..part_number + 2) else {
             return Err(SnapshotError::rejected(format!(
                 "part {part_number} does not exist: the snapshot has {} parts",
@@ -205,7 +205,7 @@ impl Reader {
         let mut part = std::mem::take(&mut self.part_buffer);
         part.clear();
         let result = self
-            .read_raw(self.verified_parts, &mut part)
+            .read_unverified(self.verified_parts, &mut part)
             .and_then(|()| self.verifier.verify_part(&part, is_valid_row));
         self.part_buffer = part;
         result?;

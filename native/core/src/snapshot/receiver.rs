@@ -37,7 +37,7 @@ pub struct Receiver {
     synced_bytes: u64,
     next_part: u32,
     verifier: Verifier,
-    done: bool,
+    is_done: bool,
 }
 
 impl Receiver {
@@ -92,7 +92,7 @@ impl Receiver {
             synced_bytes: 0,
             next_part: 0,
             verifier: Verifier::new(partial_path, /* offset */ 0),
-            done: false,
+            is_done: false,
         }
     }
 
@@ -107,7 +107,7 @@ impl Receiver {
     }
 
     pub fn is_done(&self) -> bool {
-        self.done
+        self.is_done
     }
 
     pub fn header(&self) -> Option<&Header> {
@@ -127,7 +127,7 @@ impl Receiver {
         part: &[u8],
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        if part_number != self.next_part || self.done {
+        if part_number != self.next_part || self.is_done {
             return Err(SnapshotError::rejected(format!(
                 "received snapshot part {part_number}, expected part {}",
                 self.next_part
@@ -268,7 +268,7 @@ impl Receiver {
 
     fn finish(&mut self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
         sync_and_rename(fs, &*self.file, &self.partial_path, &self.path)?;
-        self.done = true;
+        self.is_done = true;
         Ok(())
     }
 

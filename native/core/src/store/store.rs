@@ -44,7 +44,7 @@ use super::read::scan_snapshots::ScanSnapshots;
 use super::shard::descriptor::RangeDescriptor;
 use super::shard::digest::CachedDigest;
 use super::shard::group_state::{read_group_states, read_tombstones};
-use super::shard::published::{GroupProgress, PublishedState};
+use super::shard::published::{PublishedGroup, PublishedState};
 use super::txn::TxnLocks;
 use super::watch::change_log::ChangeLog;
 use super::{StoreError, StoreOptions};
@@ -122,7 +122,7 @@ impl Store {
             published.keyspaces.add_garbage(Garbage {
                 keyspace,
                 rows,
-                is_durable: true,
+                is_disowning_flushed: true,
             });
         }
         let apply_states = ApplyStates::default();
@@ -146,12 +146,12 @@ impl Store {
                 group,
                 ApplyState::load(&database, descriptor.clone(), applied)?,
             );
-            let progress = GroupProgress {
+            let published_group = PublishedGroup {
                 descriptor,
                 applied,
                 flushed_index: applied.index,
             };
-            published.groups.insert(group, progress);
+            published.groups.insert(group, published_group);
         }
         Ok(Store {
             scan_snapshots: Mutex::new(ScanSnapshots::new(
@@ -176,7 +176,7 @@ impl Store {
     pub fn groups(&self) -> Vec<u32> {
         let published = self.published.lock();
         let groups = published.groups.iter();
-        let applied = groups.filter(|(_, progress)| progress.applied.index > 0);
+        let applied = groups.filter(|(_, published_group)| published_group.applied.index > 0);
         let mut groups: Vec<u32> = applied.map(|(group, _)| *group).collect();
         groups.sort_unstable();
         groups
@@ -195,7 +195,7 @@ impl Store {
             .lock()
             .groups
             .get(&group)
-            .map_or(0, |progress| progress.flushed_index)
+            .map_or(0, |published_group| published_group.flushed_index)
     }
 
     /// Executes consecutive records that follow the last executed one, and returns the new

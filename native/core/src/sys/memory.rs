@@ -134,7 +134,7 @@ impl FileSystem for MemoryFileSystem {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut disk = self.disk.lock();
-        let result = disk.begin_mutating_op()?;
+        let deferred_result = disk.begin_mutating_op()?;
         let inode = match (mode, disk.names.get(path)) {
             (OpenMode::Direct, _) => return Err(io::ErrorKind::InvalidInput.into()),
             (OpenMode::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -152,7 +152,7 @@ impl FileSystem for MemoryFileSystem {
             (_, Some(inode)) => *inode,
             (_, None) => return Err(io::ErrorKind::NotFound.into()),
         };
-        result?;
+        deferred_result?;
         Ok(Arc::new(MemoryFile {
             disk: self.disk.clone(),
             inode,
@@ -162,26 +162,26 @@ impl FileSystem for MemoryFileSystem {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        let result = disk.begin_mutating_op()?;
+        let deferred_result = disk.begin_mutating_op()?;
         let inode = *disk.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         disk.change_name(NameChange::Rename {
             from: from.to_path_buf(),
             to: to.to_path_buf(),
             inode,
         });
-        result
+        deferred_result
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        let result = disk.begin_mutating_op()?;
+        let deferred_result = disk.begin_mutating_op()?;
         if !disk.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
         disk.change_name(NameChange::Remove {
             path: path.to_path_buf(),
         });
-        result
+        deferred_result
     }
 
     /// Returns a made-up (device, inode) pair. Does not count as an operation, because it does not
@@ -306,9 +306,9 @@ impl File for MemoryFile {
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.check_writable()?;
         let mut disk = self.disk.lock();
-        let result = disk.begin_mutating_op()?;
+        let deferred_result = disk.begin_mutating_op()?;
         disk.set_len(self.inode, bytes)?;
-        result
+        deferred_result
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {

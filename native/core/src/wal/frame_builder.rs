@@ -49,7 +49,7 @@ pub struct Frame {
     partial_records: usize,
     /// Once this frame is durable, so are the terms and votes of all submissions up to this
     /// sequence number (`Submission::wal_seq`).
-    votes_seq: u64,
+    covered_votes_seq: u64,
 }
 
 pub enum NextFrame {
@@ -80,7 +80,7 @@ pub fn build(
         return NextFrame::DoesNotFit;
     };
     let mut frame = Frame {
-        votes_seq: state.last_seq,
+        covered_votes_seq: state.last_seq,
         ..Frame::default()
     };
     // New terms and votes overtake the queue, so they carry the old commit index (see SAFETY).
@@ -311,7 +311,7 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
         let (submitted, persisted) = (group.submitted_hard_state, group.persisted.hard_state);
         (submitted.term, submitted.vote) != (persisted.term, persisted.vote)
     });
-    state.durable_votes_seq = frame.votes_seq;
+    state.durable_votes_seq = frame.covered_votes_seq;
 }
 
 fn publish_base(
@@ -343,13 +343,13 @@ fn publish_records(
     segment: u64,
     offset: &mut u32,
 ) {
-    let segment_entry = state
+    let tracked_segment = state
         .segments
         .get_mut(&segment)
         .expect("the active segment must be registered");
     for position in range {
         let record = &submission.records[position];
-        segment_entry
+        tracked_segment
             .contents
             .add(record.group, record.index, record.length);
         let group = state

@@ -62,11 +62,11 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
     let Ok(header) = SegmentHeader::decode(bytes) else {
         return false;
     };
-    let (mut scanner, mut rebuild) = (FrameScanner::new(bytes, header), Replayer::default());
-    rebuild.begin_segment(/* segment */ 1, Path::new(""));
+    let (mut scanner, mut replayer) = (FrameScanner::new(bytes, header), Replayer::default());
+    replayer.begin_segment(/* segment */ 1, Path::new(""));
     while let Some(frame) = scanner.next_frame() {
         if frame.header.kind == FrameKind::Seal
-            || rebuild
+            || replayer
                 .apply_frame(Path::new(""), /* offset */ 0, &frame)
                 .is_err()
         {
@@ -85,7 +85,7 @@ fn fuzz_segment(bytes: &mut [u8]) -> bool {
         bytes,
         scanner.offset,
     );
-    let Ok(groups) = rebuild.finish() else {
+    let Ok(groups) = replayer.finish() else {
         return false;
     };
     for (group_id, group) in &groups {

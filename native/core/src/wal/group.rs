@@ -86,7 +86,7 @@ pub struct GroupLog {
     pub pending_bases: u32,
     /// Index of the last base since the WAL was opened. A hard state that is submitted with a lower
     /// commit index has its commit index raised to this value.
-    pub base_index: u64,
+    pub last_base_index: u64,
     /// True while the group's removal is queued. Submissions for the group are rejected.
     pub is_removing: bool,
     /// Sequence number (`Submission::wal_seq`) of the last submission that overwrote entries.
@@ -307,7 +307,7 @@ impl GroupLog {
             false => self.reset_to(base.index, base.term),
         }
         self.pending_bases += 1;
-        self.base_index = base.index;
+        self.last_base_index = base.index;
         self.submitted_hard_state.commit = self.submitted_hard_state.commit.max(base.index);
     }
 

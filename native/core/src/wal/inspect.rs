@@ -36,8 +36,8 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalErr
     )?;
     let state = recovered.state;
     let sizes = state.segments.values();
-    let sizes = sizes.map(|segment_entry| {
-        segment_entry
+    let sizes = sizes.map(|tracked_segment| {
+        tracked_segment
             .segment
             .bytes
             .load(std::sync::atomic::Ordering::Relaxed)

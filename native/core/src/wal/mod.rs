@@ -100,7 +100,7 @@ impl Wal {
         options: WalOptions,
         notify: Arc<dyn Fn() + Send + Sync>,
     ) -> Result<(Self, Vec<GroupState>), WalError> {
-        let threaded = options.threads;
+        let has_threads = options.threads;
         let shared = Arc::new(open::open(fs, dir, options, notify)?);
         let groups = {
             let state = shared.state.lock();
@@ -114,7 +114,7 @@ impl Wal {
             shared: shared.clone(),
             threads: Mutex::new(Vec::new()),
         };
-        if threaded {
+        if has_threads {
             *wal.threads.lock() = threads::spawn(&shared)?;
         }
         Ok((wal, groups))

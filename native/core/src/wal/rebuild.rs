@@ -252,18 +252,18 @@ impl Replayer {
         }
         let rewritten = self.rewritten.entry(header.group).or_default();
         rewritten.insert(header.index, (header.term, location));
-        let confs = &mut group.conf_records;
-        let position = confs.partition_point(|(index, _)| *index < header.index);
+        let conf_records = &mut group.conf_records;
+        let position = conf_records.partition_point(|(index, _)| *index < header.index);
         let is_superseded = group
             .persisted
             .conf
             .as_ref()
             .is_some_and(|(index, _)| *index >= header.index);
-        let existing = confs
+        let existing = conf_records
             .get(position)
             .is_some_and(|(index, _)| *index == header.index);
         if header.kind == record::KIND_CONF && !is_superseded && !existing {
-            confs.insert(position, (header.index, payload.to_vec()));
+            conf_records.insert(position, (header.index, payload.to_vec()));
         }
         true
     }

@@ -33,7 +33,7 @@ use super::rebuild::Replayer;
 use super::repair_state::RepairState;
 use super::scan::FrameScanner;
 use super::shared::segment_path;
-use super::state::{Segment, SegmentContents, SegmentEntry, State};
+use super::state::{Segment, SegmentContents, State, TrackedSegment};
 use super::writer::{ActiveSegment, RewriteState, Writer};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
@@ -73,7 +73,7 @@ pub fn recover(
             sequence: 1,
             previous_checksum: 0,
             needs_mark: false,
-            is_exhausted: false,
+            is_resource_exhausted: false,
             rewrite: RewriteState::Inactive,
             last_progress_marker: 0,
         };
@@ -91,10 +91,10 @@ pub fn recover(
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
     let repair_state =
         repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
-    let mut newest_content = read_segment(&newest)?;
+    let mut newest_file_bytes = read_segment(&newest)?;
     let oldest = match repair_state {
         Some(repair_state) => repair_state.intact.first_segment,
-        None => oldest_needed_segment(&newest, &newest_content, &replayer)?,
+        None => oldest_needed_segment(&newest, &newest_file_bytes, &replayer)?,
     };
     let mut segment_files = Vec::new();
     for number in oldest..last_segment {
@@ -110,7 +110,7 @@ pub fn recover(
             .map(|next_header| &next_header.header);
         let bytes = match next_header {
             Some(_) => read_segment(segment_file)?,
-            None => std::mem::take(&mut newest_content),
+            None => std::mem::take(&mut newest_file_bytes),
         };
         replayer.begin_segment(segment_file.number, &segment_file.path);
         let scan_end = match (next_header, repair_state) {
@@ -137,7 +137,7 @@ pub fn recover(
         });
         segments.insert(
             segment_file.number,
-            SegmentEntry {
+            TrackedSegment {
                 segment,
                 contents: SegmentContents::default(),
             },
@@ -148,8 +148,8 @@ pub fn recover(
     let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
         replayer.apply_salvaged_bases(repair_state)
     });
-    for (number, segment_entry) in &mut segments {
-        segment_entry.contents = replayer.take_contents(*number);
+    for (number, tracked_segment) in &mut segments {
+        tracked_segment.contents = replayer.take_contents(*number);
     }
     let (offset, sequence, previous_checksum) =
         end_position.expect("at least one segment was read");
@@ -171,7 +171,7 @@ pub fn recover(
         sequence,
         previous_checksum,
         needs_mark: false,
-        is_exhausted: false,
+        is_resource_exhausted: false,
         rewrite: RewriteState::Inactive,
         last_progress_marker: 0,
     };

@@ -104,10 +104,10 @@ pub fn plan(
     error: &WalError,
     (required_groups, repair_id): (&[u32], u64),
 ) -> Result<RepairState, WalError> {
-    let probes = segment_numbers
+    let read_results = segment_numbers
         .iter()
         .map(|number| SegmentInfo::read(fs, dir, *number));
-    let segments = probes.collect::<Result<Vec<SegmentInfo>, WalError>>()?;
+    let segments = read_results.collect::<Result<Vec<SegmentInfo>, WalError>>()?;
     let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentInfo::salt).collect();
     // Scan the whole WAL first. Its latest checkpoint names the oldest needed segment, where the
     // intact range starts.
@@ -118,7 +118,7 @@ pub fn plan(
     let checkpoint = full_scan.latest_checkpoint.take().unwrap_or_default();
     let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
     // Scan only the bytes after the intact range, to learn whether any write may be untraceable.
-    let mut tail_scan = SalvageScan::new(intact.next_sequence, salts);
+    let mut damaged_scan = SalvageScan::new(intact.next_sequence, salts);
     for segment in segments
         .iter()
         .filter(|segment| segment.number >= intact.last_segment)
@@ -127,20 +127,20 @@ pub fn plan(
             true => intact.end_offset as usize,
             false => 0,
         };
-        tail_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
+        damaged_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
     }
     let newest = segments.last();
-    let is_tail_complete = newest.is_some_and(SegmentInfo::has_full_length);
+    let is_newest_complete = newest.is_some_and(SegmentInfo::has_full_length);
     let reaches_newest_segment = newest.is_some_and(|newest| newest.number == intact.last_segment);
     if reaches_newest_segment
-        && is_tail_complete
-        && !tail_scan.found_data_after(intact.next_sequence)
+        && is_newest_complete
+        && !damaged_scan.found_data_from(intact.next_sequence)
     {
         // All frames have valid checksums but their contents are inconsistent. Repair cannot fix
         // that.
         return Err(error.clone());
     }
-    tail_scan.finish(intact.next_sequence, is_tail_complete);
+    damaged_scan.finish(intact.next_sequence, is_newest_complete);
     let quarantined = segment_numbers
         .iter()
         .copied()
@@ -161,7 +161,7 @@ pub fn plan(
         GroupRepairState::from_salvage(
             group,
             previous,
-            (&full_scan, &tail_scan),
+            (&full_scan, &damaged_scan),
             &checkpoint,
             error,
         )
@@ -234,7 +234,7 @@ impl GroupRepairState {
     fn from_salvage(
         group: u32,
         previous: Option<&GroupRepairState>,
-        (full_scan, tail_scan): (&SalvageScan, &SalvageScan),
+        (full_scan, damaged_scan): (&SalvageScan, &SalvageScan),
         checkpoint: &Checkpoint,
         error: &WalError,
     ) -> Self {
@@ -275,7 +275,7 @@ impl GroupRepairState {
                 highest_term: term,
                 highest_term_vote: vote,
                 // True if the group cannot have acknowledged anything beyond these values.
-                is_exact: tail_scan.is_exact(group)
+                is_exact: damaged_scan.is_exact(group)
                     && unrepaired.is_none_or(|previous| previous.damage.is_exact),
             },
             term,

@@ -37,7 +37,7 @@ use super::state::State;
 #[derive(Default)]
 pub struct RewriteBatch {
     /// The source segment.
-    segment: u64,
+    source_segment: u64,
     records: Vec<RewriteRecord>,
     /// The disk reads that fetch `records`, in the same order, by group.
     runs: Vec<(u32, Vec<ReadRun>)>,
@@ -74,12 +74,12 @@ pub fn plan(
     }
     let available_bytes = available_bytes.saturating_sub(FRAME_OVERHEAD_BYTES);
     let mut batch = RewriteBatch {
-        segment,
+        source_segment: segment,
         ..RewriteBatch::default()
     };
     let mut bytes = 0;
-    let segment_entry = &state.segments[&segment];
-    for (&group_id, &last_index) in &segment_entry.contents.last_indexes {
+    let tracked_segment = &state.segments[&segment];
+    for (&group_id, &last_index) in &tracked_segment.contents.last_indexes {
         let group = &state.groups[&group_id];
         if last_index <= group.released_index {
             continue;
@@ -98,7 +98,7 @@ pub fn plan(
                 return (!batch.records.is_empty()).then_some(batch);
             }
             bytes += old_location.length as usize;
-            add_to_runs(&mut runs, &segment_entry.segment, index, old_location);
+            add_to_runs(&mut runs, &tracked_segment.segment, index, old_location);
             batch.records.push(RewriteRecord {
                 group: group_id,
                 index,
@@ -118,11 +118,11 @@ pub fn plan(
 /// avoids copying records that compaction would soon release.
 fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
     let (mut total_bytes, mut largest_segment_bytes) = (0, 0);
-    for (_, segment_entry) in state.segments.range(segments) {
+    for (_, tracked_segment) in state.segments.range(segments) {
         // `contents.bytes` is the size of the records, and `segment.bytes` that of the file.
-        total_bytes += segment_entry.contents.bytes;
+        total_bytes += tracked_segment.contents.bytes;
         largest_segment_bytes =
-            largest_segment_bytes.max(segment_entry.segment.bytes.load(Ordering::Relaxed));
+            largest_segment_bytes.max(tracked_segment.segment.bytes.load(Ordering::Relaxed));
     }
     let groups = state.groups.values();
     let live_bytes: u64 = groups.map(|group| group.live_bytes()).sum();
@@ -174,7 +174,7 @@ impl RewriteBatch {
 /// `target_segment`.
 pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut offset: u32) {
     let RewriteBatch {
-        segment,
+        source_segment: segment,
         records,
         finished_groups,
         ..
@@ -196,17 +196,21 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
         };
         group_log.relocate(index, old_location, new_location);
         offset += old_location.length;
-        let segment_entry = state
+        let tracked_segment = state
             .segments
             .get_mut(&target_segment)
             .expect("the active segment must be registered");
-        segment_entry
+        tracked_segment
             .contents
             .add(group, index, old_location.length);
     }
-    let segment_entry = state.segments.get_mut(&segment);
-    let segment_entry = segment_entry.expect("a segment with live records must not be released");
+    let tracked_segment = state.segments.get_mut(&segment);
+    let tracked_segment =
+        tracked_segment.expect("a segment with live records must not be released");
     // Lower each finished group's last index in the source segment to its released index, so that
     // the group no longer keeps the segment from being deleted.
-    segment_entry.contents.last_indexes.extend(finished_groups);
+    tracked_segment
+        .contents
+        .last_indexes
+        .extend(finished_groups);
 }

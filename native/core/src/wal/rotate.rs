@@ -16,7 +16,7 @@ use super::layout::{
 };
 use super::output::SegmentOutput;
 use super::shared::{Shared, segment_path};
-use super::state::{CompactionPoints, Segment, SegmentContents, SegmentEntry, Spare};
+use super::state::{CompactionPoints, Segment, SegmentContents, Spare, TrackedSegment};
 use super::types::PAGE_BYTES;
 use super::writer::{ActiveSegment, RewriteState, StepOutcome, Writer};
 
@@ -161,12 +161,12 @@ impl Writer {
             let mut state = shared.state.lock();
             state.segments.insert(
                 self.segment,
-                SegmentEntry {
+                TrackedSegment {
                     segment,
                     contents: SegmentContents::default(),
                 },
             );
-            state.release(oldest_segment, compaction_points);
+            state.retire_segments(oldest_segment, compaction_points);
             // The checkpoint has stored any state that was salvaged after a corruption.
             state.repair_items.clear();
         }

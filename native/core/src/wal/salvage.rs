@@ -106,7 +106,7 @@ impl SalvageScan {
     }
 
     /// Returns true if the scan found a seal, or any trace of frame `sequence` or a later frame.
-    pub fn found_data_after(&self, sequence: u64) -> bool {
+    pub fn found_data_from(&self, sequence: u64) -> bool {
         self.ends_with_seal || self.sequence > sequence
     }
 
@@ -155,8 +155,8 @@ impl SalvageScan {
     ///
     /// All groups become inexact if frames may be missing at the end of the WAL: the newest segment
     /// is incomplete, its successor is lost, or no frame was found from the corruption onward.
-    pub fn finish(&mut self, intact_end_sequence: u64, is_tail_complete: bool) {
-        if !is_tail_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
+    pub fn finish(&mut self, intact_end_sequence: u64, is_newest_complete: bool) {
+        if !is_newest_complete || self.ends_with_seal || self.sequence == intact_end_sequence {
             self.exact_votes.clear();
             self.exact_indexes.clear();
         }

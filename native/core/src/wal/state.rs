@@ -31,7 +31,7 @@ pub struct Segment {
 }
 
 /// A segment with a summary of its records.
-pub struct SegmentEntry {
+pub struct TrackedSegment {
     pub segment: Arc<Segment>,
     pub contents: SegmentContents,
 }
@@ -138,7 +138,7 @@ pub struct State {
     pub durable_votes_seq: u64,
     /// Serial number of the last submitted record.
     pub last_serial: u64,
-    pub segments: BTreeMap<u64, SegmentEntry>,
+    pub segments: BTreeMap<u64, TrackedSegment>,
     /// Unused bytes at the end of the last segment from before the restart. They are truncated when
     /// the next segment starts.
     pub recovered_unused_bytes: u64,
@@ -183,8 +183,8 @@ impl State {
     /// segment must be kept if it has unreleased entries, or entries of a group with a queued base.
     /// Recovery needs that group's old log until the base is durable.
     pub fn oldest_needed(&self, active_segment: u64) -> u64 {
-        let is_needed = |entry: &SegmentEntry| {
-            entry
+        let is_needed = |tracked: &TrackedSegment| {
+            tracked
                 .contents
                 .last_indexes
                 .iter()
@@ -195,7 +195,7 @@ impl State {
         };
         let mut older = self.segments.range(..active_segment);
         older
-            .find(|(_, entry)| is_needed(entry))
+            .find(|(_, tracked)| is_needed(tracked))
             .map_or(active_segment, |(number, _)| *number)
     }
 
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Returns true if writing a checkpoint would retire at least one segment.
-    pub fn can_release(&self, active_segment: u64) -> bool {
+    pub fn can_retire_segment(&self, active_segment: u64) -> bool {
         self.segments
             .keys()
             .next()
@@ -226,7 +226,7 @@ impl State {
         let compacted = self.groups.iter().map(|(group_id, group)| {
             let last_indexes = obsolete
                 .iter()
-                .filter_map(|(_, entry)| entry.contents.last_indexes.get(group_id));
+                .filter_map(|(_, tracked)| tracked.contents.last_indexes.get(group_id));
             (
                 *group_id,
                 group.compaction_point(last_indexes.max().copied()),
@@ -286,7 +286,7 @@ impl State {
 
     /// Compacts the groups and retires the segments before `oldest`. Called once the corresponding
     /// checkpoint is durable.
-    pub fn release(&mut self, oldest: u64, compaction_points: &CompactionPoints) {
+    pub fn retire_segments(&mut self, oldest: u64, compaction_points: &CompactionPoints) {
         for (group_id, compacted) in compaction_points {
             let group = self.groups.get_mut(group_id);
             let group = group.expect("only the writer removes groups, so the group must exist");
@@ -296,7 +296,7 @@ impl State {
         let kept = self.segments.split_off(&oldest);
         let obsolete = std::mem::replace(&mut self.segments, kept);
         self.retired
-            .extend(obsolete.into_values().map(|entry| entry.segment));
+            .extend(obsolete.into_values().map(|tracked| tracked.segment));
     }
 
     /// Evicts the oldest durable batches until the record cache fits in `tail_bytes`. The caller
@@ -329,7 +329,7 @@ impl State {
         let Some(first_segment_bytes) = options.segment_bytes_first else {
             return options.segment_bytes;
         };
-        let segments = self.segments.values().map(|entry| &entry.segment);
+        let segments = self.segments.values().map(|tracked| &tracked.segment);
         let wal_bytes: u64 = segments
             .map(|segment| segment.bytes.load(Ordering::Relaxed))
             .sum();
@@ -372,7 +372,7 @@ impl State {
         let segments = self
             .segments
             .values()
-            .map(|entry| &entry.segment)
+            .map(|tracked| &tracked.segment)
             .chain(&self.retired);
         segments
             .map(|segment| segment.bytes.load(Ordering::Relaxed))

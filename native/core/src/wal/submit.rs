@@ -114,7 +114,7 @@ pub fn enqueue(
         let existing = state.groups.entry(group).or_default();
         // The caller may have built this hard state before a snapshot raised the commit index (see
         // `Wal::rebase`).
-        hard_state.commit = hard_state.commit.max(existing.base_index);
+        hard_state.commit = hard_state.commit.max(existing.last_base_index);
         let submitted = &mut existing.submitted_hard_state;
         // A new term or vote is written ahead of the queue. The commit index waits for its records.
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)

@@ -85,7 +85,7 @@ pub struct Writer {
     /// written when the WAL is idle.
     pub needs_mark: bool,
     /// True if the last step failed from resource exhaustion, such as a full disk.
-    pub is_exhausted: bool,
+    pub is_resource_exhausted: bool,
     pub rewrite: RewriteState,
     /// The value of `State::progress_marker` when a full disk last triggered a rewrite. Another
     /// attempt is pointless until that value changes.
@@ -105,12 +105,14 @@ impl Writer {
         idle_timeout_elapsed: bool,
     ) -> Result<StepOutcome, WalError> {
         let result = self.try_step(shared, idle_timeout_elapsed);
-        let is_exhausted = result.as_ref().is_err_and(WalError::is_resource_exhausted);
-        if is_exhausted != std::mem::replace(&mut self.is_exhausted, is_exhausted) {
-            shared.set_write_blocked(is_exhausted);
+        let is_resource_exhausted = result.as_ref().is_err_and(WalError::is_resource_exhausted);
+        if is_resource_exhausted
+            != std::mem::replace(&mut self.is_resource_exhausted, is_resource_exhausted)
+        {
+            shared.set_write_blocked(is_resource_exhausted);
         }
         match result {
-            Err(_) if is_exhausted => Ok(StepOutcome::Blocked),
+            Err(_) if is_resource_exhausted => Ok(StepOutcome::Blocked),
             result => result,
         }
     }
@@ -120,7 +122,7 @@ impl Writer {
         shared: &Shared,
         idle_timeout_elapsed: bool,
     ) -> Result<StepOutcome, WalError> {
-        let (next_frame, checkpoint_reserve, may_rewrite) = {
+        let (next_frame, checkpoint_reserve, is_free_to_rewrite) = {
             let state = shared.state.lock();
             if state.failure.is_some() {
                 return Ok(StepOutcome::Idle);
@@ -139,12 +141,12 @@ impl Writer {
                 reserved_bytes,
                 shared.options.frame_bytes_max,
             );
-            let may_rewrite = self.may_rewrite(&state, &frame);
-            (frame, checkpoint_reserve, may_rewrite)
+            let is_free_to_rewrite = self.is_free_to_rewrite(&state, &frame);
+            (frame, checkpoint_reserve, is_free_to_rewrite)
         };
         // Rewrites alternate with queued submissions, but run back to back if nothing else can run.
         if self.rewrite == RewriteState::Due
-            || may_rewrite && self.rewrite == RewriteState::Yielding
+            || is_free_to_rewrite && self.rewrite == RewriteState::Yielding
         {
             self.rewrite = RewriteState::Inactive;
             if self.rewrite_batch(shared, checkpoint_reserve)? {
@@ -158,10 +160,10 @@ impl Writer {
             NextFrame::Frame(frame) => self.write_batch(shared, *frame),
             NextFrame::DoesNotFit => match shared.take_spare() {
                 Some(spare) => self.rotate(shared, spare),
-                None if self.release_segments(shared)? => Ok(StepOutcome::Progress),
+                None if self.retire_segments(shared)? => Ok(StepOutcome::Progress),
                 None => Ok(StepOutcome::Blocked),
             },
-            NextFrame::Idle if self.release_segments(shared)? => Ok(StepOutcome::Progress),
+            NextFrame::Idle if self.retire_segments(shared)? => Ok(StepOutcome::Progress),
             NextFrame::Idle
                 if idle_timeout_elapsed
                     && self.needs_mark
@@ -180,11 +182,11 @@ impl Writer {
     ///
     /// Also schedules rewrites on a full disk, where no rotation happens to schedule them. One
     /// becomes due whenever entries were compacted or written since the last attempt.
-    fn may_rewrite(&mut self, state: &State, next_frame: &NextFrame) -> bool {
+    fn is_free_to_rewrite(&mut self, state: &State, next_frame: &NextFrame) -> bool {
         if !state.disk_full {
             return matches!(next_frame, NextFrame::Idle);
         }
-        if matches!(next_frame, NextFrame::Frame(_)) || state.can_release(self.segment) {
+        if matches!(next_frame, NextFrame::Frame(_)) || state.can_retire_segment(self.segment) {
             return false;
         }
         let previous_marker =
@@ -353,10 +355,11 @@ impl Writer {
 
     /// Writes a checkpoint that makes old segments obsolete, and queues those for recycling or
     /// deletion. Returns false if there are none, or if the checkpoint does not fit.
-    fn release_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    fn retire_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
         let (oldest_segment, compaction_points, items) = {
             let state = shared.state.lock();
-            if !state.can_release(self.segment) || self.remaining_bytes() < state.checkpoint_bytes()
+            if !state.can_retire_segment(self.segment)
+                || self.remaining_bytes() < state.checkpoint_bytes()
             {
                 return Ok(false);
             }
@@ -369,7 +372,7 @@ impl Writer {
         shared
             .state
             .lock()
-            .release(oldest_segment, &compaction_points);
+            .retire_segments(oldest_segment, &compaction_points);
         shared.wake_preallocator.notify_all();
         (shared.notify)();
         Ok(true)

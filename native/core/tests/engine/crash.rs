@@ -124,7 +124,7 @@ fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
         take_results(&handle);
         // Requests truncation beyond the flushed index: the store is flushed only in every second
         // term.
-        handle.truncate(GROUP, observed.applied)?;
+        handle.allow_compaction(GROUP, observed.applied)?;
         step_until_idle(&handle, observed)?;
         if term % 2 == 0 {
             handle.flush()?;

@@ -81,7 +81,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
         .unwrap();
         run_until_idle(&handle);
     }
-    let before = handle.durable(GROUP).unwrap().last_index;
+    let before = handle.durable_log(GROUP).unwrap().last_index;
     close(handle);
     for (term, last) in (1..20).zip(before..) {
         let handle = open(large_segments()).unwrap();

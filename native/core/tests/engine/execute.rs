@@ -229,19 +229,19 @@ fn the_log_is_not_compacted_before_executed_entries_are_flushed() {
         execute(&handle, &mut log, &[put(n, n).put(b"filler", &[1; 1000])]);
     }
     handle.flush().unwrap();
-    handle.truncate(GROUP, 200).unwrap();
+    handle.allow_compaction(GROUP, 200).unwrap();
     run_until_idle(&handle);
     assert_eq!(
-        handle.compacted(GROUP).unwrap(),
+        handle.compacted_index(GROUP).unwrap(),
         0,
         "nothing has been written to the store yet"
     );
     handle.apply(GROUP, 200, false).unwrap();
     run_until_idle(&handle);
     handle.flush().unwrap();
-    handle.truncate(GROUP, 200).unwrap();
+    handle.allow_compaction(GROUP, 200).unwrap();
     run_until_idle(&handle);
-    assert!(handle.compacted(GROUP).unwrap() > 0);
+    assert!(handle.compacted_index(GROUP).unwrap() > 0);
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
                 handle.applied(GROUP).unwrap() == index
             });
             handle.poll();
-            handle.fetch(GROUP, 1, 1, 1000, 5).unwrap();
+            handle.fetch_records(GROUP, 1, 1, 1000, 5).unwrap();
         }
         wait_notified(&handle, &notifications, || handle.poll().failure_code != 0);
         let failure = handle.failure().unwrap();

@@ -60,7 +60,7 @@ fn create_and_read_snapshot(handle: &EngineHandle, group: u32) -> (SnapshotInfo,
         .unwrap()
         .expect("a snapshot was created");
     let part = |number| {
-        handle.read_snapshot(&info.id, number, 2).unwrap();
+        handle.read_snapshot_part(&info.id, number, 2).unwrap();
         expect_ok(handle, 2)
     };
     let parts = (0..info.part_count).map(part).collect();

@@ -32,7 +32,7 @@ fn an_install_replaces_keys_sessions_and_log() {
         (20, 20)
     );
     assert_eq!(handle.revision(GROUP).unwrap(), 20);
-    assert_eq!(handle.compacted(GROUP).unwrap(), 20);
+    assert_eq!(handle.compacted_index(GROUP).unwrap(), 20);
     assert_eq!(
         handle.latest_snapshot(GROUP).unwrap(),
         Some(info),
@@ -313,7 +313,7 @@ fn an_install_works_with_background_threads() {
     await_ok(3);
     assert_eq!(digest(&handle), digest(&leader));
     let (seq, index) = submit(&handle, &mut log, &[put(1, 5)]).unwrap();
-    handle.write().unwrap();
+    handle.start_wal_write().unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.apply(GROUP, index, true).unwrap();
     wait_notified(&handle, &notifications, || {

@@ -189,7 +189,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
         let name = disk_name("durable");
         let handle = open(memory_options(&name)).unwrap();
         let mut log = LogBuilder::default();
-        let initial = handle.durable(GROUP).unwrap();
+        let initial = handle.durable_log(GROUP).unwrap();
         assert_eq!((initial.first_index, initial.last_index), (1, 0));
         for n in 0..seed {
             let record = log.record(&[put(n, n)]);
@@ -200,7 +200,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
                 handle.step().unwrap();
             }
         }
-        let durable = handle.durable(GROUP).unwrap();
+        let durable = handle.durable_log(GROUP).unwrap();
         assert!(seed < 4 || durable.last_index > 0);
         handle.engine().crash(seed).unwrap();
         let reopened = open(memory_options(&name)).unwrap();
@@ -218,7 +218,7 @@ fn a_crash_preserves_everything_reported_as_durable() {
             "seed {seed}"
         );
         assert_eq!(
-            reopened.durable(GROUP).unwrap().last_index,
+            reopened.durable_log(GROUP).unwrap().last_index,
             found.log.last_index
         );
         delete_memory_disk(&name);

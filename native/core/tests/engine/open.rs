@@ -221,7 +221,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
         next_revision: 11,
         ..LogBuilder::default()
     };
-    while handle.compacted(GROUP).unwrap() == 0 {
+    while handle.compacted_index(GROUP).unwrap() == 0 {
         assert!(log.index < 1000, "the log is never truncated");
         let big = batches::Batch::new().put(b"big", &[1; 8192]);
         submit(&handle, &mut log, &[big]).unwrap();
@@ -229,7 +229,7 @@ fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
         handle.apply(GROUP, log.index, false).unwrap();
         run_until_idle(&handle);
         handle.flush().unwrap();
-        handle.truncate(GROUP, log.index).unwrap();
+        handle.allow_compaction(GROUP, log.index).unwrap();
         run_until_idle(&handle);
     }
     close(handle);

@@ -246,9 +246,9 @@ fn log_records_are_read_from_memory_or_fetched_from_disk() {
         0,
         "no records are in memory after a restart"
     );
-    handle.fetch(GROUP, 5, 9, 100_000, 7).unwrap();
-    handle.fetch(GROUP, 5, 30, 1, 8).unwrap();
-    handle.fetch(GROUP, 31, 40, 100_000, 9).unwrap();
+    handle.fetch_records(GROUP, 5, 9, 100_000, 7).unwrap();
+    handle.fetch_records(GROUP, 5, 30, 1, 8).unwrap();
+    handle.fetch_records(GROUP, 31, 40, 100_000, 9).unwrap();
     run_until_idle(&handle);
     let responses = take_responses(&handle);
     let indexes = |bytes: &[u8]| -> Vec<u64> {
@@ -293,9 +293,9 @@ fn a_full_response_queue_rejects_new_requests() {
     let mut log = LogBuilder::default();
     submit(&handle, &mut log, &[Batch::new().put(b"k", &[1; 2000])]).unwrap();
     run_until_idle(&handle);
-    handle.fetch(GROUP, 1, 1, MIB, 1).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
     run_until_idle(&handle);
-    handle.fetch(GROUP, 1, 1, MIB, 2).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, 2).unwrap();
     let needed = handle.take_responses(&mut [0; 20]);
     assert!(needed < -2000, "{needed}");
     let responses = take_responses(&handle);
@@ -303,7 +303,7 @@ fn a_full_response_queue_rejects_new_requests() {
         responses.iter().map(|a| (a.0, a.1)).collect::<Vec<_>>(),
         [(1, 0), (2, u32::from(ErrorCode::Overloaded.wire_code()))]
     );
-    handle.fetch(GROUP, 1, 1, MIB, 3).unwrap();
+    handle.fetch_records(GROUP, 1, 1, MIB, 3).unwrap();
     run_until_idle(&handle);
     assert_eq!(take_responses(&handle)[0].1, 0, "the queue has space again");
 }
@@ -320,7 +320,7 @@ fn pending_requests_count_towards_the_response_limit() {
     run_until_idle(&handle);
     handle.apply(GROUP, 1, false).unwrap();
     run_until_idle(&handle);
-    handle.fetch(GROUP, 1, 1, 2000, 1).unwrap();
+    handle.fetch_records(GROUP, 1, 1, 2000, 1).unwrap();
     handle
         .scan(GROUP, 2, &ScanRequest::default().encode())
         .unwrap();
@@ -387,8 +387,8 @@ fn each_handle_gets_only_its_own_responses_and_results() {
     run_until_idle(&one);
     one.apply(GROUP, 1, true).unwrap();
     two.apply(GROUP, 2, true).unwrap();
-    one.fetch(GROUP, 1, 1, MIB, 1).unwrap();
-    two.fetch(GROUP, 2, 2, MIB, 1).unwrap();
+    one.fetch_records(GROUP, 1, 1, MIB, 1).unwrap();
+    two.fetch_records(GROUP, 2, 2, MIB, 1).unwrap();
     run_until_idle(&one);
     for (handle, index) in [(&one, 1), (&two, 2)] {
         assert_eq!(

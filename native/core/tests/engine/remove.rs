@@ -31,7 +31,7 @@ fn remove(handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
 fn is_removed(handle: &EngineHandle, group: u32) -> bool {
     handle.tombstones().unwrap() == [(group, REPLICA_ID)]
         && handle.descriptor(group).unwrap().is_none()
-        && handle.durable(group).unwrap().last_index == 0
+        && handle.durable_log(group).unwrap().last_index == 0
         && handle.latest_snapshot(group).unwrap().is_none()
 }
 
@@ -59,11 +59,11 @@ fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     // The new replica starts with a fresh hard state, so a lower term is accepted.
     handle.submit(&[], vec![(2, vote(3, 8))]).unwrap();
     run_until_idle(&handle);
-    assert_eq!(handle.durable(2).unwrap().hard_state, vote(3, 8));
+    assert_eq!(handle.durable_log(2).unwrap().hard_state, vote(3, 8));
     handle.engine().crash(1).unwrap();
     let handle = open(small_options(&name)).unwrap();
     assert_eq!(
-        handle.durable(2).unwrap().hard_state,
+        handle.durable_log(2).unwrap().hard_state,
         vote(3, 8),
         "the new replica's vote survives a crash"
     );

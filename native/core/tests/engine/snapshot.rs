@@ -180,13 +180,13 @@ fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     handle.release_snapshot(&first.id).unwrap();
     run_until_idle(&handle);
     assert_eq!(files(&name), [snapshot_name((GROUP, 2, 1))]);
-    handle.read_snapshot(&first.id, 1, 9).unwrap();
+    handle.read_snapshot_part(&first.id, 1, 9).unwrap();
     assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
     assert!(!handle.hold_snapshot(&first.id).unwrap());
     write(&handle, &mut log, 10);
     create_snapshot(&handle);
     assert_eq!(files(&name), [snapshot_name((GROUP, 3, 1))]);
-    handle.read_snapshot(&second.id, 1, 9).unwrap();
+    handle.read_snapshot_part(&second.id, 1, 9).unwrap();
     assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
 }
 
@@ -304,18 +304,18 @@ fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
         }
         handle.flush().unwrap();
         run_until_idle(&handle);
-        handle.truncate(GROUP, log.index).unwrap();
+        handle.allow_compaction(GROUP, log.index).unwrap();
         run_until_idle(&handle);
     };
     compact_log(&mut log);
-    assert!(handle.compacted(GROUP).unwrap() > info.index);
+    assert!(handle.compacted_index(GROUP).unwrap() > info.index);
     assert_eq!(handle.latest_snapshot(GROUP).unwrap(), Some(info.clone()));
     handle.release_snapshot(&info.id).unwrap();
     compact_log(&mut log);
     assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
     assert_eq!(files(&name), [""; 0]);
     let next = create_snapshot(&handle);
-    handle.truncate(GROUP, log.index).unwrap();
+    handle.allow_compaction(GROUP, log.index).unwrap();
     run_until_idle(&handle);
     assert_eq!(
         handle.latest_snapshot(GROUP).unwrap(),
@@ -337,7 +337,7 @@ fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
     bytes[500] ^= 1;
     let file = fs.open(&path, OpenMode::Write).unwrap();
     sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bytes)]).unwrap();
-    handle.read_snapshot(&info.id, 1, 7).unwrap();
+    handle.read_snapshot_part(&info.id, 1, 7).unwrap();
     let (status, message) = await_response(&handle, 7);
     assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire_code()));
     let message = String::from_utf8(message).unwrap();
@@ -366,7 +366,7 @@ fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let mut log = LogBuilder::default();
     let mut seq = 0;
     let persist_and_apply = |handle: &EngineHandle, seq: u64, index: u64| {
-        handle.write().unwrap();
+        handle.start_wal_write().unwrap();
         wait_notified(handle, &notifications, || handle.poll().durable_seq >= seq);
         handle.apply(GROUP, index, false).unwrap();
         wait_notified(handle, &notifications, || {

@@ -64,10 +64,13 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
         (7, 1, 6)
     );
     assert_eq!(
-        (handle.applied(2).unwrap(), handle.compacted(2).unwrap()),
+        (
+            handle.applied(2).unwrap(),
+            handle.compacted_index(2).unwrap()
+        ),
         (7, 7)
     );
-    let state = handle.durable(2).unwrap().hard_state;
+    let state = handle.durable_log(2).unwrap().hard_state;
     assert_eq!(
         (state.term, state.vote),
         (VOTE.term, VOTE.vote),
@@ -79,7 +82,7 @@ fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     scenario.run(&handle, &mut acknowledged_indexes).unwrap();
     assert_eq!(handle.take_split_children().unwrap()[0].group, 3);
     assert_eq!(
-        handle.durable(3).unwrap().hard_state.term,
+        handle.durable_log(3).unwrap().hard_state.term,
         1,
         "the hard state's term is at least the term of the log"
     );
@@ -162,7 +165,7 @@ fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
         let name = disk_name("split");
         let handle = open(small_options(&name)).unwrap();
         handle.submit(&[], vec![(2, VOTE)]).unwrap();
-        handle.write().unwrap();
+        handle.start_wal_write().unwrap();
         run_until_idle(&handle);
         let files = memory_files(&name).unwrap();
         let before = files.operation_count();
@@ -286,7 +289,7 @@ fn a_split_is_written_as_soon_as_it_is_executed() {
     let seq = handle
         .submit(&[first, second, third].concat(), Vec::new())
         .unwrap();
-    handle.write().unwrap();
+    handle.start_wal_write().unwrap();
     wait_notified(&handle, &notifications, || handle.poll().durable_seq >= seq);
     handle.execute(GROUP, 3).unwrap();
     wait_notified(&handle, &notifications, || {

@@ -60,7 +60,9 @@ pub fn announcement(info: &SnapshotInfo) -> Announcement {
 }
 
 pub fn read_part(handle: &EngineHandle, info: &SnapshotInfo, part_number: u32) -> Vec<u8> {
-    handle.read_snapshot(&info.id, part_number, 1001).unwrap();
+    handle
+        .read_snapshot_part(&info.id, part_number, 1001)
+        .unwrap();
     expect_ok(handle, 1001)
 }
 

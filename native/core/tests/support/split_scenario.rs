@@ -105,9 +105,9 @@ impl SplitScenario {
         let Some(record) = self.records.get(&(group, index)) else {
             return Ok(false);
         };
-        if handle.durable(group)?.last_index < index {
+        if handle.durable_log(group)?.last_index < index {
             handle.submit(record, Vec::new())?;
-            handle.write()?;
+            handle.start_wal_write()?;
             run_until_idle(handle);
             if let Some(failure) = handle.failure() {
                 return Err(failure);
@@ -125,7 +125,7 @@ impl SplitScenario {
         if self.flushes && index.is_multiple_of(3) {
             handle.flush()?;
             run_until_idle(handle);
-            handle.truncate(group, index)?;
+            handle.allow_compaction(group, index)?;
             run_until_idle(handle);
         }
         Ok(true)

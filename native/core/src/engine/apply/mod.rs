@@ -132,7 +132,7 @@ pub(crate) fn expose_acknowledged_writes(
     completions: &Arc<CompletionQueues>,
 ) -> bool {
     let group = core.group(group);
-    let acknowledged = group.acknowledged.load(Ordering::Acquire);
+    let acknowledged = group.results_queued.load(Ordering::Acquire);
     acknowledged <= group.applied.load(Ordering::Acquire)
         || write_urgently(core, &group, completions)
 }

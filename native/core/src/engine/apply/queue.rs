@@ -42,7 +42,7 @@ struct State {
     writing: Vec<u32>,
     /// True from `wake_thread` until the queue is empty. Only during that time does releasing a
     /// permit wake the apply thread, so that inline work alone causes no wake-ups.
-    is_awake: bool,
+    is_draining: bool,
     /// Groups whose work is suspended until `resume`, during a snapshot install or a replica
     /// removal.
     suspended: Vec<u32>,
@@ -86,7 +86,7 @@ impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
         (self.release)(&mut state, self.group);
-        if state.is_awake {
+        if state.is_draining {
             self.queue.wake.notify_all(); // the apply thread may be waiting for this permit
         }
     }
@@ -95,7 +95,7 @@ impl Drop for Permit<'_> {
 impl ApplyQueue {
     /// Wakes the apply thread.
     pub fn wake_thread(&self) {
-        self.state.lock().is_awake = true;
+        self.state.lock().is_draining = true;
         self.wake.notify_all();
     }
 
@@ -185,7 +185,7 @@ impl ApplyQueue {
     pub(super) fn take_work(&self) -> Option<Work<'_>> {
         let state = &mut *self.state.lock();
         if !state.has_work() {
-            state.is_awake = !state.jobs.is_empty() || !state.pending_writes.is_empty();
+            state.is_draining = !state.jobs.is_empty() || !state.pending_writes.is_empty();
             return None;
         }
         if !state.should_execute_next() {

@@ -65,7 +65,9 @@ pub(super) fn execute_step(
             group.executed.store(executed.index, Ordering::Release);
             // Once their results are queued, these entries count as acknowledged to clients.
             if job.want_results {
-                group.acknowledged.store(executed.index, Ordering::Release);
+                group
+                    .results_queued
+                    .store(executed.index, Ordering::Release);
             }
             // Counts the bytes towards the next memtable flush.
             core.maintenance.on_executed(core, bytes);
@@ -106,7 +108,7 @@ pub(super) fn write_all(
     core.maintenance.on_store_write(core);
     // Start the logs of the groups that this write split off, before their parents' indexes
     // advance.
-    split::publish_children(core).map_err(ApplyError::Fatal)?;
+    split::start_and_report_children(core).map_err(ApplyError::Fatal)?;
     for group in groups {
         let applied = core.store.applied(group.id);
         // The revision numbers the group's commands, like etcd's.

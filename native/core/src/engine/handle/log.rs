@@ -60,7 +60,7 @@ impl EngineHandle {
     }
 
     /// Wakes the WAL thread to write the queued submissions.
-    pub fn write(&self) -> Result<(), EngineError> {
+    pub fn start_wal_write(&self) -> Result<(), EngineError> {
         self.with_core(|core| {
             core.wal.wake_writer();
             Ok(())
@@ -111,7 +111,7 @@ impl EngineHandle {
 
     /// Like `read_tail`, but reads from disk asynchronously. The records arrive as a response with
     /// `tag`, a request id that the caller chooses.
-    pub fn fetch(
+    pub fn fetch_records(
         &self,
         group: u32,
         from: u64,
@@ -121,7 +121,7 @@ impl EngineHandle {
     ) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.read_queue.submit(
-                ReadRequest::Fetch {
+                ReadRequest::LogEntries {
                     group,
                     from,
                     to,
@@ -137,7 +137,7 @@ impl EngineHandle {
     /// Allows log compaction up to `index`. Compaction runs in the background, and keeps the
     /// entries whose effects the store has not flushed to disk (safety rule 5,
     /// docs/design-safety.md).
-    pub fn truncate(&self, group: u32, index: u64) -> Result<(), EngineError> {
+    pub fn allow_compaction(&self, group: u32, index: u64) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.group(group)
                 .compactable_index
@@ -148,7 +148,7 @@ impl EngineHandle {
     }
 
     /// Returns the part of the group's log that completed syncs have made durable.
-    pub fn durable(&self, group: u32) -> Result<DurableGroup, EngineError> {
+    pub fn durable_log(&self, group: u32) -> Result<DurableGroup, EngineError> {
         self.with_core(|core| {
             let empty_log = DurableGroup {
                 first_index: 1,
@@ -218,7 +218,7 @@ impl EngineHandle {
     }
 
     /// Returns the index just before the first entry that the log still holds.
-    pub fn compacted(&self, group: u32) -> Result<u64, EngineError> {
+    pub fn compacted_index(&self, group: u32) -> Result<u64, EngineError> {
         self.with_core(|core| {
             let found = core.wal.group(group);
             Ok(found.map_or(0, |log| log.first_index.saturating_sub(1)))

@@ -73,18 +73,18 @@ impl EngineHandle {
 
     /// Requests one part of a snapshot. The response holds its bytes as they are stored in the
     /// file.
-    pub fn read_snapshot(
+    pub fn read_snapshot_part(
         &self,
         id: &SnapshotId,
         part_number: u32,
         tag: u32,
     ) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            let bytes = average_part_bytes(core, id);
+            let estimated_bytes = average_part_bytes(core, id);
             let request = reads::ReadRequest::SnapshotPart {
                 id: *id,
                 part_number,
-                bytes,
+                bytes: estimated_bytes,
             };
             core.read_queue.submit(request, tag, &self.completions);
             Ok(())

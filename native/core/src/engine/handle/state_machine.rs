@@ -108,7 +108,7 @@ impl EngineHandle {
             let snapshot = core.store.read_snapshot(group);
             let mut scratch = self.scratch.lock();
             scratch.clear();
-            let mut deferred = Vec::new();
+            let mut later_responses = Vec::new();
             let mut largest_response = FRAME_HEADER_BYTES;
             let mut read_budget = INLINE_READ_BYTES_MAX;
             for frame in Frames(frames) {
@@ -151,12 +151,12 @@ impl EngineHandle {
                 largest_response = largest_response.max(scratch.len() - start);
                 match outcome {
                     Ok(None) => {}
-                    Ok(Some(snapshot)) => deferred.push((tag, Ok((snapshot, batch)))),
-                    Err(error) => deferred.push((tag, Err(store_error(&error)))),
+                    Ok(Some(snapshot)) => later_responses.push((tag, Ok((snapshot, batch)))),
+                    Err(error) => later_responses.push((tag, Err(store_error(&error)))),
                 }
             }
             out[..scratch.len()].copy_from_slice(&scratch);
-            for (tag, batch) in deferred {
+            for (tag, batch) in later_responses {
                 match batch {
                     Err(error) => self
                         .completions
@@ -193,14 +193,14 @@ impl EngineHandle {
 
     /// Requests one page of the group's change log, the recent writes from which watches are
     /// served. The page arrives as a response with `tag`.
-    pub fn changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
+    pub fn read_changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
         let request = request.to_vec();
         self.submit_read(ReadRequest::Changes { group, request }, tag)
     }
 
     /// Searches for expired keys. A `CommandBatch` that deletes some of them arrives as a response
     /// with `tag`.
-    pub fn expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
         self.submit_read(ReadRequest::Expired { group }, tag)
     }
 

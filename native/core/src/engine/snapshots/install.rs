@@ -283,7 +283,7 @@ fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, E
             }
             // Any store write may also complete a pending shard split. Start the logs of such new
             // groups.
-            split::publish_children(core)?;
+            split::start_and_report_children(core)?;
             Stage::RebaseLog
         }
         Stage::RebaseLog => {

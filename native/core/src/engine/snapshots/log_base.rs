@@ -48,8 +48,8 @@ pub(in crate::engine) fn apply_pending_log_bases(
             EngineError::new(ErrorCode::DataDamaged, message)
         })?;
         let log = logs.iter().find(|log| log.group == group);
-        let is_behind = log.is_none_or(|log| log.compacted_index < base.index);
-        if is_behind && store.applied(group).index <= base.index {
+        let is_log_before_base = log.is_none_or(|log| log.compacted_index < base.index);
+        if is_log_before_base && store.applied(group).index <= base.index {
             wait_durable(submit_log_base(wal, group, &base))?;
             // A replica's term must not be lower than its log's last term. A node that was restored
             // from a backup has no term yet.

@@ -113,7 +113,7 @@ fn advance(
             }
             // Any store write may also complete a pending shard split. Start the logs of such new
             // groups.
-            split::publish_children(core)?;
+            split::start_and_report_children(core)?;
             Stage::RemoveLog
         }
         Stage::RemoveLog => {

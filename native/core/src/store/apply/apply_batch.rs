@@ -167,7 +167,8 @@ impl ApplyBatch {
             .close(session_table, session_keyspace, write_batch);
         self.empty_ranges.close(&mut self.overlay);
         write_batch.add_overlay(&session_prefix(session_keyspace), &self.users);
-        self.change_log.close(session_keyspace, write_batch);
+        self.change_log
+            .add_to_write_batch(session_keyspace, write_batch);
         let next = ApplyBatch::new(
             self.applied,
             session_table,

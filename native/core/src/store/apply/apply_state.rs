@@ -89,7 +89,7 @@ pub(in crate::store) struct ApplyStates {
 }
 
 /// The mutexes and state of one group. A caller that replaces or removes a group must first stop
-/// the execution of its records (see `ApplyQueue::exclude`).
+/// the execution of its records (see `ApplyQueue::suspend`).
 pub(in crate::store) struct GroupSlot {
     state: Mutex<ApplyState>,
     /// Held briefly, and acquired after all other locks.

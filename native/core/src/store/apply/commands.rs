@@ -53,7 +53,7 @@ impl Executor<'_> {
     ) -> Result<(), StoreError> {
         match command.kind {
             // Starts a watch: keeps the change log recording, and returns its end position.
-            kind::RETAIN_CHANGES => self.return_change_log_position(),
+            kind::RETAIN_CHANGES => self.push_watch_start_result(),
             kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
             // The steps of two-phase commit.
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,

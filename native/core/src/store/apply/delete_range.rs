@@ -106,7 +106,7 @@ impl Executor<'_> {
                 Bound::Excluded(end)
             },
         );
-        let keys_max = self.context.limits.delete_range_keys_max;
+        let unlimited_keys_max = self.context.limits.delete_range_keys_max;
         let (overlay_keys, lookup) = self.open_batch.overlay.keys_within(bounds);
         let mut merger = KeyMerger {
             lookup,
@@ -116,7 +116,7 @@ impl Executor<'_> {
             } else {
                 Ordering::Less
             },
-            limit: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
+            limit: limit.unwrap_or(unlimited_keys_max + 1), // one extra key detects an overflow
             record_first_write: self.record_first_write,
             time: self.time,
             budget: &mut self.budget,
@@ -126,7 +126,7 @@ impl Executor<'_> {
         } else {
             merger.keys(overlay_keys)
         }?;
-        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= keys_max))
+        Ok(keys.filter(|keys| limit.is_some() || keys.len() <= unlimited_keys_max))
     }
 }
 

@@ -62,7 +62,7 @@ impl Executor<'_> {
         let held_by_request = state
             .revision_and_expiry
             .filter(|_| state.holder == Some(request_id));
-        let is_next = state
+        let has_no_waiter_ahead = state
             .waiters
             .first()
             .is_none_or(|(first, _)| *first == request_id);
@@ -85,7 +85,7 @@ impl Executor<'_> {
             }
             (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
             // A lock command acquires the free lock.
-            _ if state.revision_and_expiry.is_none() && is_next => {
+            _ if state.revision_and_expiry.is_none() && has_no_waiter_ahead => {
                 self.open_batch.overlay.put(name, revision, value);
                 self.open_batch.overlay.last_write().expires_at = expires_at;
                 (state.revision_and_expiry, state.holder) =
@@ -114,7 +114,7 @@ impl Executor<'_> {
             None if count < WAITERS_MAX => state.waiters.push((request_id, expires_at)),
             None => {} // the queue is full; the client will retry
         }
-        self.return_change_log_position();
+        self.push_watch_start_result();
     }
 
     /// Loads the state of a lock, and drops expired waiters. If the lock's key has expired, deletes

@@ -369,21 +369,21 @@ mod tests {
 
     #[test]
     fn undo_restores_the_contents_whether_or_not_the_writes_were_indexed() {
-        for (index_before, index_after) in
+        for (lookup_before_savepoint, lookup_before_undo) in
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let mut overlay = Overlay::default();
             overlay.put(b"a", 1, b"1");
             overlay.put_concatenated(b"b", 2, b"2", b"2");
             overlay.delete(b"c", 3);
-            let before = index_before.then(|| contents(&mut overlay));
+            let before = lookup_before_savepoint.then(|| contents(&mut overlay));
             let (savepoint, bytes) = (overlay.savepoint(), overlay.memory_bytes());
             overlay.delete(b"a", 4);
             overlay.put(b"c", 5, b"5");
             overlay.put(b"d", 6, b"6");
             let position = overlay.find(b"b").expect("written");
             overlay.put_appended(b"b", 7, position, b"7");
-            if index_after {
+            if lookup_before_undo {
                 assert_eq!(contents(&mut overlay).len(), 4);
             }
             overlay.undo(savepoint);

@@ -61,12 +61,12 @@ pub(in crate::store) struct ResultBuilder {
     has_session: bool,
     /// The value bytes that the current record has returned to batches without a session (index 0)
     /// and with one (index 1).
-    record_value_bytes: [usize; 2],
+    returned_value_bytes: [usize; 2],
 }
 
 impl ResultBuilder {
     pub(in crate::store) fn begin_record(&mut self) {
-        self.record_value_bytes = [0; 2];
+        self.returned_value_bytes = [0; 2];
     }
 
     /// Starts a batch. `header_count` counts its commands and sub-commands, each of which produces
@@ -167,7 +167,7 @@ impl ResultBuilder {
             let (value_length, revision, number) = (0, 0, 0);
             return self.push(status, flags, count, value_length, revision, number);
         };
-        let spent = &mut self.record_value_bytes[usize::from(self.has_session)];
+        let spent = &mut self.returned_value_bytes[usize::from(self.has_session)];
         let fits = self.data.len() + value.len() <= self.data_bytes_max
             && *spent + value.len() <= RECORD_VALUE_BYTES_MAX;
         let flags = flags | PRESENT | if fits { 0 } else { VALUE_OMITTED };

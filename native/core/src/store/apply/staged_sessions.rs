@@ -173,11 +173,11 @@ impl StagedSessions {
     }
 
     fn evict(&mut self, table: &SessionTable) {
-        let victim = table
+        let oldest_unstaged = table
             .by_last_used
             .range(self.eviction_cursor..)
             .find(|(_, id)| !self.by_id.contains_key(id));
-        match victim.map(|(&last_used, &id)| (last_used, id)) {
+        match oldest_unstaged.map(|(&last_used, &id)| (last_used, id)) {
             Some((last_used, id)) => {
                 self.eviction_cursor = last_used + 1;
                 self.insert(id, table.sessions.get(&id)).evicted = true;

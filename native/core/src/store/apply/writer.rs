@@ -47,7 +47,7 @@ pub(in crate::store) struct ClosedBatch {
 }
 
 impl ClosedBatch {
-    fn progress(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
+    fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
         (self.group, self.descriptor.clone(), self.applied)
     }
 }
@@ -69,7 +69,7 @@ impl Store {
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         self.write_closed(writer, no_slowdown)?;
-        writer.write_batch.clear();
+        writer.write_batch.start();
         for group in groups {
             self.close_apply_batch(*group, writer);
         }
@@ -135,7 +135,7 @@ impl Store {
             put_split_child(&mut writer.write_batch, descriptor, child);
             closed
                 .child_change_log
-                .close(descriptor.session_keyspace.id(), &mut writer.write_batch);
+                .add_to_write_batch(descriptor.session_keyspace.id(), &mut writer.write_batch);
         }
         closed.descriptor.txn_locks.write_diff(
             &old_descriptor.txn_locks,
@@ -187,10 +187,11 @@ impl Store {
         let visible_from = self.database.db.latest_sequence_number() + u64::from(batch.count());
         self.published.lock().pending_write = Some(PendingWrite {
             visible_from,
-            groups: closed.iter().map(ClosedBatch::progress).collect(),
+            groups: closed.iter().map(ClosedBatch::state_after_write).collect(),
         });
         // Invalidates the cached rows of these keys.
-        self.row_cache.record_writes(batch.hashes(), visible_from);
+        self.row_cache
+            .record_writes(batch.key_hashes(), visible_from);
         let result = self.database.write(batch.finish(), no_slowdown);
         if result.is_err() {
             self.published.lock().pending_write = None;

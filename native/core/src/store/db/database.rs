@@ -36,7 +36,7 @@ pub(in crate::store) struct Database {
     pub(in crate::store) db: DB,
     pub(in crate::store) compaction_urgency: CompactionUrgency,
     write_options: WriteOptions,
-    write_no_slowdown: WriteOptions,
+    no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
     pub(in crate::store) disk_options: ReadOptions,
     /// Options for reads from the memtables and the block cache only.
@@ -69,7 +69,7 @@ impl Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
             compaction_urgency,
             write_options: write_options(/* no_slowdown */ false),
-            write_no_slowdown: write_options(/* no_slowdown */ true),
+            no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
             cache_only_options: read_options_for_tier(ReadTier::BlockCache),
             flushed_only_options: read_options_for_tier(ReadTier::Persisted),
@@ -142,7 +142,7 @@ impl Database {
             return Err(memory_disk_full_error());
         }
         let options = if no_slowdown {
-            &self.write_no_slowdown
+            &self.no_slowdown_write_options
         } else {
             &self.write_options
         };
@@ -288,7 +288,7 @@ impl Database {
         end: &[u8],
     ) -> Result<bool, StoreError> {
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         batch.delete_range(begin, end);
         let prefix = begin.first_chunk().expect("every row key has a prefix");
         let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());

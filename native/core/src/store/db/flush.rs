@@ -32,11 +32,11 @@ impl Store {
         for group in groups {
             let flushed = self.database.flushed_index(group)?;
             let mut published = self.published.lock();
-            let Some(progress) = published.groups.get_mut(&group) else {
+            let Some(published_group) = published.groups.get_mut(&group) else {
                 continue; // removed concurrently
             };
-            progress.flushed_index = progress.flushed_index.max(flushed);
-            if progress.flushed_index >= progress.applied.index {
+            published_group.flushed_index = published_group.flushed_index.max(flushed);
+            if published_group.flushed_index >= published_group.applied.index {
                 published.unflushed.remove(&group);
             }
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use rocksdb::{DB, InfoLogger, LogLevel, ReadOptions};
 
 use super::compaction_throttle::CompactionUrgency;
-use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_rows, session_rows};
+use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_row_range, session_row_range};
 use super::options::StoreOptions;
 use crate::store::shard::group_state::{GroupState, read_group_states};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
@@ -43,8 +43,8 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
     };
     // A keyspace is a numeric prefix of RocksDB keys. The session keyspace also holds other
     // per-group rows, so sessions are recognized by their tag byte.
-    let sessions = session_rows(state.session_keyspace);
-    let data = data_rows(state.data_keyspace, &state.key_range);
+    let sessions = session_row_range(state.session_keyspace);
+    let data = data_row_range(state.data_keyspace, &state.key_range);
     for (is_data, (from, end)) in [(false, sessions), (true, data)] {
         let mut options = ReadOptions::default();
         options.fill_cache(false);

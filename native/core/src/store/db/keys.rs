@@ -96,35 +96,43 @@ pub(in crate::store) const METADATA_PREFIX: Prefix = prefix(0, KIND_METADATA);
 pub(in crate::store) type RowRange = (Vec<u8>, Vec<u8>);
 
 /// Returns the range of a group's sessions, change log, transaction locks and users row.
-pub(in crate::store) fn session_rows(session_keyspace: u32) -> RowRange {
+pub(in crate::store) fn session_row_range(session_keyspace: u32) -> RowRange {
     (
         session_prefix(session_keyspace).to_vec(),
         data_prefix(session_keyspace).to_vec(),
     )
 }
 
-pub(in crate::store) fn data_rows(data_keyspace: u32, key_range: &KeyRange) -> RowRange {
-    range_rows(data_keyspace, &key_range.start, &key_range.end)
+pub(in crate::store) fn data_row_range(data_keyspace: u32, key_range: &KeyRange) -> RowRange {
+    data_row_range_between(data_keyspace, &key_range.start, &key_range.end)
 }
 
 /// Returns the range of the data rows for the client keys in `[first, end)`. An empty `end` is
 /// unbounded.
-pub(in crate::store) fn range_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+pub(in crate::store) fn data_row_range_between(
+    data_keyspace: u32,
+    first: &[u8],
+    end: &[u8],
+) -> RowRange {
     row_range(data_keyspace, KIND_DATA, first, end)
 }
 
 /// Returns the range of the timer rows for the client keys in `[first, end)`.
-pub(in crate::store) fn timer_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+pub(in crate::store) fn timer_row_range_between(
+    data_keyspace: u32,
+    first: &[u8],
+    end: &[u8],
+) -> RowRange {
     row_range(data_keyspace, KIND_TIMER, first, end)
 }
 
-pub(in crate::store) fn data_and_timer_rows(
+pub(in crate::store) fn data_and_timer_row_ranges(
     data_keyspace: u32,
     key_range: &KeyRange,
 ) -> [RowRange; 2] {
     [
-        data_rows(data_keyspace, key_range),
-        timer_rows(data_keyspace, &key_range.start, &key_range.end),
+        data_row_range(data_keyspace, key_range),
+        timer_row_range_between(data_keyspace, &key_range.start, &key_range.end),
     ]
 }
 

@@ -24,7 +24,7 @@ pub(in crate::store) struct Garbage {
     pub(in crate::store) rows: Option<RowRange>,
     /// True if the write that made these rows garbage is flushed. Until then, a crash may undo that
     /// write, and the group would need the rows again.
-    pub(in crate::store) is_durable: bool,
+    pub(in crate::store) is_disowning_flushed: bool,
 }
 
 /// Allocates keyspace ids, and queues garbage for deletion.

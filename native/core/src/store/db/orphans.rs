@@ -5,7 +5,9 @@
 use rocksdb::DB;
 use rustc_hash::FxHashSet;
 
-use super::keys::{KEYSPACE_ID_BYTES, RowRange, data_and_timer_rows, keyspace_end, session_rows};
+use super::keys::{
+    KEYSPACE_ID_BYTES, RowRange, data_and_timer_row_ranges, keyspace_end, session_row_range,
+};
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
 
@@ -23,9 +25,9 @@ pub(in crate::store) fn find_orphans(
     // A group owns the client data and expiry timers in its key range, and its client sessions.
     let mut owned: Vec<RowRange> = states
         .flat_map(|state| {
-            data_and_timer_rows(state.data_keyspace, &state.key_range)
+            data_and_timer_row_ranges(state.data_keyspace, &state.key_range)
                 .into_iter()
-                .chain([session_rows(state.session_keyspace)])
+                .chain([session_row_range(state.session_keyspace)])
         })
         .collect();
     owned.sort_unstable();

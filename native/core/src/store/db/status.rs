@@ -3,7 +3,7 @@
 use rocksdb::properties;
 
 use super::database::Database;
-use super::keys::data_rows;
+use super::keys::data_row_range;
 use crate::store::{KeyRange, Store};
 
 /// Sizes are in bytes. Estimates come from RocksDB.
@@ -33,11 +33,16 @@ impl Store {
     /// group has no state on this node. Takes a few microseconds.
     pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
         // `published` is the in-memory state of all groups, as readers see it.
-        let descriptor = self.published.lock().progress(group)?.descriptor.clone();
+        let descriptor = self
+            .published
+            .lock()
+            .group_with_state(group)?
+            .descriptor
+            .clone();
         let key_range = descriptor.key_range.clone();
         // The group's keys are stored in RocksDB under a numeric prefix, the id of its data
         // keyspace.
-        let (from, end) = data_rows(descriptor.data_keyspace.id(), &key_range);
+        let (from, end) = data_row_range(descriptor.data_keyspace.id(), &key_range);
         Some((key_range, self.database.table_bytes(&from, &end)))
     }
 }

@@ -30,7 +30,7 @@ pub(in crate::store) struct WriteBatchBuilder {
     deletions: u32,
     sort_order: Vec<SortEntry>,
     /// The hashes of the full RocksDB keys that `add_overlay` added.
-    hashes: Vec<u64>,
+    key_hashes: Vec<u64>,
 }
 
 /// A reference to one write of an `Overlay` (a list of in-memory writes), for sorting by key.
@@ -44,12 +44,12 @@ struct SortEntry {
 
 impl WriteBatchBuilder {
     /// Starts an empty batch. A new builder needs this call too, because it reserves the header.
-    pub(in crate::store) fn clear(&mut self) {
+    pub(in crate::store) fn start(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.bytes.resize(HEADER_BYTES, 0);
         (self.count, self.deletions) = (0, 0);
-        self.hashes.clear();
+        self.key_hashes.clear();
     }
 
     /// Returns the number of writes. Each one consumes a RocksDB sequence number.
@@ -67,8 +67,8 @@ impl WriteBatchBuilder {
     }
 
     /// Returns the hashes of the keys that `add_overlay` added, for invalidating the `RowCache`.
-    pub(in crate::store) fn hashes(&self) -> &[u64] {
-        &self.hashes
+    pub(in crate::store) fn key_hashes(&self) -> &[u64] {
+        &self.key_hashes
     }
 
     #[inline]
@@ -147,7 +147,7 @@ impl WriteBatchBuilder {
             }
             stored_key.truncate(PREFIX_BYTES);
             stored_key.extend_from_slice(key);
-            self.hashes.push(hash(&stored_key));
+            self.key_hashes.push(hash(&stored_key));
             match overlay.stored_value(write) {
                 None => self.delete(prefix, key),
                 Some(value) => self.put_value(prefix, key, value),

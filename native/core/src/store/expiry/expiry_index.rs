@@ -138,12 +138,13 @@ impl ExpiryIndex {
         merged_due: u64,
         new_spans: Vec<(Key, u64)>,
     ) {
-        let concurrent_due = self.spans.remove(first).unwrap_or(NEVER);
-        self.by_due_time.remove(&(concurrent_due, first.clone()));
+        let due_added_during_scan = self.spans.remove(first).unwrap_or(NEVER);
+        self.by_due_time
+            .remove(&(due_added_during_scan, first.clone()));
         for (key, due) in new_spans {
-            self.set_span(key, due.min(concurrent_due));
+            self.set_span(key, due.min(due_added_during_scan));
         }
-        self.lower_due_time(first, merged_due.min(concurrent_due));
+        self.lower_due_time(first, merged_due.min(due_added_during_scan));
         self.checked_out_due = NEVER;
     }
 

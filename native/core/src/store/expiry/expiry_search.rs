@@ -9,7 +9,7 @@ use flatbuffers::FlatBufferBuilder;
 use super::expiry_index::{Key, TimerSpan};
 use crate::command::kind;
 use crate::generated::command::eraft::command as fbs;
-use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_rows};
+use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_row_range_between};
 use crate::store::{ReadSnapshot, Store, StoreError};
 
 /// The target number of timers in a span. Larger spans make the search slower, because finding one
@@ -109,8 +109,8 @@ impl ExpirySearch {
         let key_range = &snapshot.descriptor().key_range;
         let keyspace = snapshot.descriptor().data_keyspace.id();
         let (group_rows, span_rows) = (
-            timer_rows(keyspace, &key_range.start, &key_range.end),
-            timer_rows(keyspace, &span.first, &span.end),
+            timer_row_range_between(keyspace, &key_range.start, &key_range.end),
+            timer_row_range_between(keyspace, &span.first, &span.end),
         );
         // Scan the intersection of the two `(start, end)` ranges, which may be empty after a split.
         let end = group_rows.1.min(span_rows.1);

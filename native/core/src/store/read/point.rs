@@ -158,7 +158,7 @@ impl Store {
     ) -> Result<Option<CachedRead>, StoreError> {
         let (key, time, sequence) = {
             let published = self.published.lock();
-            let state = published.progress(group);
+            let state = published.group_with_state(group);
             let state = state.filter(|state| is_readable(&state.descriptor, key));
             let Some(state) = state.filter(|_| published.pending_write.is_none()) else {
                 return Ok(None);

@@ -174,7 +174,7 @@ impl Store {
         {
             Some(written) => written,
             None => {
-                let state = published.progress(group)?;
+                let state = published.group_with_state(group)?;
                 (state.descriptor.clone(), state.applied)
             }
         };

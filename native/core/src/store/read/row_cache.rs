@@ -26,7 +26,7 @@ use rustc_hash::FxBuildHasher;
 /// key that hashes to it.
 const WRITE_STAMP_COUNT: usize = 1 << 16;
 /// One bucket fills a CPU cache line.
-const WAYS: usize = 4;
+const SLOTS_PER_BUCKET: usize = 4;
 /// The table has one slot for this many bytes of capacity.
 const BYTES_PER_SLOT: usize = 128;
 /// An entry larger than the capacity divided by this number is not cached, because it would evict
@@ -54,7 +54,7 @@ pub(in crate::store) struct EntryRing {
     capacity: usize,
     /// Allocated on the first insert.
     memory: Vec<u8>,
-    buckets: Vec<[Slot; WAYS]>,
+    buckets: Vec<[Slot; SLOTS_PER_BUCKET]>,
     /// The total bytes ever used. The next entry starts at this position, modulo the capacity.
     end: u64,
 }
@@ -219,7 +219,7 @@ impl EntryRing {
         }
         if self.buckets.is_empty() {
             self.memory = vec![0; self.capacity];
-            let buckets = (self.capacity / BYTES_PER_SLOT / WAYS).max(1);
+            let buckets = (self.capacity / BYTES_PER_SLOT / SLOTS_PER_BUCKET).max(1);
             self.buckets = vec![Default::default(); buckets];
         }
         let mut offset = (self.end % self.capacity as u64) as usize;
@@ -244,7 +244,7 @@ impl EntryRing {
         // the oldest slot; an empty slot counts as oldest.
         let same_tag = bucket.iter().position(|old| old.tag == slot.tag);
         let oldest = || {
-            (0..WAYS)
+            (0..SLOTS_PER_BUCKET)
                 .min_by_key(|&way| bucket[way].position)
                 .unwrap_or(0)
         };

@@ -5,7 +5,7 @@ use super::read_snapshot::ReadSnapshot;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_scan};
 use crate::store::apply::users::users_page;
-use crate::store::db::keys::{PREFIX_BYTES, StoredValue, USERS_KEY, range_rows};
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, USERS_KEY, data_row_range_between};
 use crate::store::encode::{ScanPageHeader, ScanPageWriter};
 use crate::store::{Store, StoreError};
 
@@ -124,7 +124,7 @@ fn read_page(
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
-    let mut entries = snapshot.iterator(range_rows(
+    let mut entries = snapshot.iterator(data_row_range_between(
         descriptor.data_keyspace.id(),
         scan_request.first,
         scan_request.end,

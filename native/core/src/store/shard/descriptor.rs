@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{BatchView, Command, kind};
-use crate::store::db::keys::{RowRange, data_and_timer_rows, session_rows};
+use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, session_row_range};
 use crate::store::db::keyspace::Keyspace;
 use crate::store::txn::TxnLocks;
 
@@ -155,8 +155,13 @@ impl RangeDescriptor {
     /// Returns the ranges of RocksDB keys that hold the group's rows: the session keyspace, the
     /// data and the expiry timers.
     pub(in crate::store) fn row_ranges(&self) -> [RowRange; 3] {
-        let [data_rows, timers] = data_and_timer_rows(self.data_keyspace.id(), &self.key_range);
-        [session_rows(self.session_keyspace.id()), data_rows, timers]
+        let [data_rows, timers] =
+            data_and_timer_row_ranges(self.data_keyspace.id(), &self.key_range);
+        [
+            session_row_range(self.session_keyspace.id()),
+            data_rows,
+            timers,
+        ]
     }
 }
 

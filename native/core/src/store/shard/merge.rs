@@ -10,8 +10,8 @@
 //! new one.
 
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_rows, data_prefix, log_base_key,
-    state_key,
+    METADATA_PREFIX, PREFIX_BYTES, StoredValue, data_and_timer_row_ranges, data_prefix,
+    log_base_key, state_key,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, StagedState, Store, StoreError};
@@ -56,7 +56,7 @@ impl Store {
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
-        for (from, end) in data_and_timer_rows(data_keyspace.id(), key_range) {
+        for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
             if self.database.has_rows(&from, &end)? {
                 self.database.delete_rows(&from, &end)?;
             }
@@ -84,7 +84,7 @@ impl Store {
         timers.seek_to_first();
         let mut batch = WriteBatchBuilder::default();
         while shift_ms > 0 && timers.valid() {
-            batch.clear();
+            batch.start();
             while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
                 let key = &key[PREFIX_BYTES..];
                 // Each key with a TTL has a timer row that schedules its expiry. That row is left
@@ -147,7 +147,7 @@ impl Store {
             self.rebase_expiry_times(*shard, applied.time, owns_key)?;
         }
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         for other in groups.into_iter().filter(|other| *other != group) {
             batch.delete(&METADATA_PREFIX, &state_key(other));
             batch.delete(&METADATA_PREFIX, &log_base_key(other));

@@ -18,7 +18,7 @@ use crate::store::{AppliedPosition, KeyRange};
 #[derive(Default)]
 pub(in crate::store) struct PublishedState {
     /// The groups that have state, or are about to execute their first log entry.
-    pub(in crate::store) groups: FxHashMap<u32, GroupProgress>,
+    pub(in crate::store) groups: FxHashMap<u32, PublishedGroup>,
     /// Marks the groups whose replica was removed from this node.
     pub(in crate::store) tombstones: FxHashMap<u32, Tombstone>,
     /// The groups created by splits that `Store::take_split_children` has not returned yet.
@@ -52,7 +52,7 @@ impl PendingWrite {
 }
 
 #[derive(Clone, Default)]
-pub(in crate::store) struct GroupProgress {
+pub(in crate::store) struct PublishedGroup {
     pub(in crate::store) descriptor: Arc<RangeDescriptor>,
     pub(in crate::store) applied: AppliedPosition,
     pub(in crate::store) flushed_index: u64,
@@ -68,23 +68,25 @@ impl PublishedState {
             keyspace,
             KeyRange::default(),
         ));
-        let progress = GroupProgress {
+        let published_group = PublishedGroup {
             descriptor: descriptor.clone(),
-            ..GroupProgress::default()
+            ..PublishedGroup::default()
         };
-        self.groups.insert(group, progress);
+        self.groups.insert(group, published_group);
         descriptor
     }
 
     /// Returns `None` if the group has no state on this node.
-    pub(in crate::store) fn progress(&self, group: u32) -> Option<&GroupProgress> {
-        let progress = self.groups.get(&group);
-        progress.filter(|progress| progress.applied.index > 0)
+    pub(in crate::store) fn group_with_state(&self, group: u32) -> Option<&PublishedGroup> {
+        let published_group = self.groups.get(&group);
+        published_group.filter(|published_group| published_group.applied.index > 0)
     }
 
     pub(in crate::store) fn applied(&self, group: u32) -> AppliedPosition {
-        let progress = self.groups.get(&group);
-        progress.map_or(AppliedPosition::default(), |progress| progress.applied)
+        let published_group = self.groups.get(&group);
+        published_group.map_or(AppliedPosition::default(), |published_group| {
+            published_group.applied
+        })
     }
 
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
@@ -97,8 +99,8 @@ impl PublishedState {
             split_off,
             ..
         } = closed;
-        let progress = self.groups.entry(group).or_default();
-        (progress.descriptor, progress.applied) = (descriptor, applied);
+        let published_group = self.groups.entry(group).or_default();
+        (published_group.descriptor, published_group.applied) = (descriptor, applied);
         self.unflushed.insert(group);
         match split_off {
             None => {}
@@ -110,12 +112,12 @@ impl PublishedState {
                 }
             }
             Some(SplitOff::NewGroup(descriptor, child)) => {
-                let progress = GroupProgress {
+                let published_group = PublishedGroup {
                     descriptor,
                     applied,
                     flushed_index: 0,
                 };
-                self.groups.insert(child.group, progress);
+                self.groups.insert(child.group, published_group);
                 self.unflushed.insert(child.group);
                 self.split_children.push(child);
             }
@@ -129,14 +131,15 @@ impl PublishedState {
         &mut self,
         keyspace: &Keyspace,
         rows: RowRange,
-        is_durable: bool,
+        is_disowning_flushed: bool,
     ) {
         let mut groups = self.groups.values();
-        let is_shared = groups.any(|progress| progress.descriptor.uses_keyspace(keyspace));
+        let is_shared =
+            groups.any(|published_group| published_group.descriptor.uses_keyspace(keyspace));
         self.keyspaces.add_garbage(Garbage {
             keyspace: keyspace.clone(),
             rows: is_shared.then_some(rows),
-            is_durable,
+            is_disowning_flushed,
         });
     }
 

@@ -31,7 +31,7 @@ impl Store {
             is_in_progress: true,
         };
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         batch.delete(&METADATA_PREFIX, &state_key(group));
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
         batch.put(
@@ -50,8 +50,8 @@ impl Store {
         published
             .split_children
             .retain(|child| child.group != group);
-        if let Some(progress) = published.groups.remove(&group) {
-            published.discard_group_rows(&progress.descriptor);
+        if let Some(published_group) = published.groups.remove(&group) {
+            published.discard_group_rows(&published_group.descriptor);
         }
         Ok(())
     }
@@ -69,7 +69,7 @@ impl Store {
             ..tombstone
         };
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         batch.put(
             &METADATA_PREFIX,
             &tombstone_key(group),

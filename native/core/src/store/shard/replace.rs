@@ -9,14 +9,14 @@
 //!          memtables in order, so a crash leaves either the old row, or the new row with all of
 //!          the new state. Existing readers continue in the old keyspace, which is kept until they
 //!          finish.
-//! Assumes: the group's log entries are not applied during the switch (`ApplyQueue::exclude`).
+//! Assumes: the group's log entries are not applied during the switch (`ApplyQueue::suspend`).
 //! Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
 //!          steps.
 
 use std::sync::atomic::Ordering;
 
 use super::descriptor::RangeDescriptor;
-use super::published::GroupProgress;
+use super::published::PublishedGroup;
 use super::split::put_group_state;
 use crate::store::apply::apply_state::ApplyState;
 use crate::store::apply::writer::ClosedBatch;
@@ -57,7 +57,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         let (data_keyspace, session_keyspace) =
             (staged.data_keyspace.id(), staged.session_keyspace.id());
         for (key, value) in rows {
@@ -74,7 +74,7 @@ impl Store {
         self.published.lock().keyspaces.add_garbage(Garbage {
             keyspace: staged.data_keyspace,
             rows: None,
-            is_durable: true,
+            is_disowning_flushed: true,
         });
     }
 
@@ -116,12 +116,12 @@ impl Store {
         published
             .split_children
             .retain(|child| child.group != group);
-        let progress = GroupProgress {
+        let published_group = PublishedGroup {
             descriptor,
             applied,
             flushed_index: applied.index,
         };
-        if let Some(replaced) = published.groups.insert(group, progress) {
+        if let Some(replaced) = published.groups.insert(group, published_group) {
             published.discard_group_rows(&replaced.descriptor);
         }
         Ok(())
@@ -136,8 +136,8 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
-        let state = self.published.lock().progress(group).cloned();
-        let GroupProgress { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
+        let state = self.published.lock().group_with_state(group).cloned();
+        let PublishedGroup { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
         self.write_state(group, &descriptor, applied, log_base)
     }
 
@@ -149,7 +149,7 @@ impl Store {
         log_base: &[u8],
     ) -> Result<(), StoreError> {
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         put_group_state(&mut batch, group, descriptor, applied);
         batch.put(
             &METADATA_PREFIX,
@@ -177,7 +177,7 @@ impl Store {
     pub fn delete_log_base(&self, group: u32) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
         let mut batch = WriteBatchBuilder::default();
-        batch.clear();
+        batch.start();
         batch.delete(&METADATA_PREFIX, &log_base_key(group));
         self.database.write(batch.finish(), /* no_slowdown */ false)
     }
@@ -211,7 +211,7 @@ impl Store {
         }
         // Deleting files takes effect immediately. Flush first, so that a crash cannot restore a
         // group state that refers to them.
-        if !garbage.is_durable {
+        if !garbage.is_disowning_flushed {
             self.flush_memtables()?;
         }
         self.database.delete_keyspace(garbage.keyspace.id())

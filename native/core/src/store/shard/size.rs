@@ -3,7 +3,7 @@
 
 use rocksdb::ReadOptions;
 
-use crate::store::db::keys::{PREFIX_BYTES, StoredValue, range_rows};
+use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_row_range_between};
 use crate::store::{Store, StoreError};
 
 /// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
@@ -28,7 +28,7 @@ impl Store {
         if !descriptor.key_range.contains(first) {
             return Ok(());
         }
-        let (from, end) = range_rows(
+        let (from, end) = data_row_range_between(
             descriptor.data_keyspace.id(),
             first,
             &descriptor.key_range.end,

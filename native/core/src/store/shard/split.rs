@@ -31,7 +31,7 @@ use super::published::PublishedState;
 use crate::command::Split;
 use crate::store::apply::executor::Executor;
 use crate::store::db::keys::{
-    METADATA_PREFIX, RowRange, data_and_timer_rows, log_base_key, state_key,
+    METADATA_PREFIX, RowRange, data_and_timer_row_ranges, log_base_key, state_key,
 };
 use crate::store::db::keyspace::Keyspace;
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -109,7 +109,7 @@ impl PublishedState {
         let child_exists_or_existed =
             self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
         let child_side = if child_exists_or_existed {
-            let rows = data_and_timer_rows(descriptor.data_keyspace.id(), &child_side);
+            let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
             SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
         } else {
             let session_keyspace = self.keyspaces.allocate();

@@ -54,7 +54,7 @@ impl Executor<'_> {
             .imported
             .get(&lock_id)
             .filter(|lock| lock.stage != 0);
-        if let Some(decided) = undecided.map(|lock| lock.decided()) {
+        if let Some(decided) = undecided.map(|lock| lock.to_decided()) {
             Arc::make_mut(&mut self.open_batch.txn_locks)
                 .imported
                 .insert(lock_id, Arc::new(decided));

@@ -120,7 +120,7 @@ impl TxnLock {
 
     /// Returns the reduced lock that is kept after the decide step. It has the write set, and only
     /// the lowest and the highest key, which are enough to find the participants.
-    pub(super) fn decided(&self) -> TxnLock {
+    pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
         let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
         let mut decided =
@@ -345,7 +345,7 @@ impl Store {
     fn applied_txn_locks(&self, group: u32) -> Arc<TxnLocks> {
         let published = self.published.lock();
         published
-            .progress(group)
+            .group_with_state(group)
             .map(|state| state.descriptor.txn_locks.clone())
             .unwrap_or_default()
     }
@@ -366,7 +366,7 @@ impl Store {
         );
         let mut batch = WriteBatchBuilder::default();
         // Reserves the batch's header, which a new builder lacks.
-        batch.clear();
+        batch.start();
         for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
             let coordinator_locks = self.applied_txn_locks(lock_id.coordinator());
             let write_set = coordinator_locks

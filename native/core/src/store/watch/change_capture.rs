@@ -13,7 +13,7 @@ const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// The most bytes per record that are copied into the change log while executing on a thread that
 /// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
 /// retried on another thread.
-const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
+const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 impl Executor<'_> {
     /// Logs the writes of a finished command. `open_batch` holds the effects that are not yet in
@@ -43,7 +43,7 @@ impl Executor<'_> {
                 value,
             };
             self.change_log_bytes += change.encoded_len();
-            if self.context.mode.no_slowdown && self.change_log_bytes > INLINE_BYTES_MAX {
+            if self.context.mode.no_slowdown && self.change_log_bytes > NON_BLOCKING_BYTES_MAX {
                 return Err(StoreError::Busy);
             }
             match self.change_log_bytes <= RECORD_BYTES_MAX {
@@ -77,7 +77,7 @@ impl Executor<'_> {
     /// result that tells the client where to start watching. The result reuses the encoding of a
     /// stored value: its revision field holds the end position of the change log, and its value
     /// holds the group id, the cluster id and the end of the key range.
-    pub(in crate::store) fn return_change_log_position(&mut self) {
+    pub(in crate::store) fn push_watch_start_result(&mut self) {
         let position = self.open_batch.change_log.extend_recording(self.time);
         let (group, end) = (
             self.context.group.to_le_bytes(),

@@ -148,7 +148,7 @@ pub(in crate::store) fn parse_page(
 pub(in crate::store) struct ChangeLog {
     head: ChangeLogHead,
     /// The head as of the last `add_to_write_batch`.
-    closed_head: ChangeLogHead,
+    last_batched_head: ChangeLogHead,
     /// The bytes from the start of the page that contains `last_batched_head.end`.
     tail: Vec<u8>,
     /// For each page of `tail` in which a change begins, the position of the first such change.
@@ -175,7 +175,7 @@ impl ChangeLog {
         };
         Ok(ChangeLog {
             head,
-            closed_head: head,
+            last_batched_head: head,
             tail: tail.to_vec(),
             first_change_positions: start.into_iter().collect(),
         })
@@ -195,7 +195,7 @@ impl ChangeLog {
 
     /// Returns the size of the changes since the last `add_to_write_batch`.
     pub(in crate::store) fn pending_bytes(&self) -> usize {
-        (self.head.end - self.closed_head.end) as usize
+        (self.head.end - self.last_batched_head.end) as usize
     }
 
     #[inline]
@@ -264,12 +264,12 @@ impl ChangeLog {
     /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
     /// exactly the pages from `floor` to `end` are stored, however often this method was called.
     /// `session_keyspace` is the RocksDB key prefix of the group's own rows.
-    pub(in crate::store) fn close(
+    pub(in crate::store) fn add_to_write_batch(
         &mut self,
         session_keyspace: u32,
         write_batch: &mut WriteBatchBuilder,
     ) {
-        let (head, old_head) = (self.head, self.closed_head);
+        let (head, old_head) = (self.head, self.last_batched_head);
         if head == old_head {
             return;
         }
@@ -303,6 +303,6 @@ impl ChangeLog {
         // Keep only the last, partly filled page in memory.
         self.first_change_positions = self.first_change_positions.pop().into_iter().collect();
         self.tail = self.tail[self.tail.len() - (head.end % PAGE_BYTES) as usize..].to_vec();
-        self.closed_head = head;
+        self.last_batched_head = head;
     }
 }

@@ -23,7 +23,8 @@ use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::command::{ParsedChangeRequest, parse_changes};
 use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, range_rows, session_prefix,
+    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, data_row_range_between,
+    session_prefix,
 };
 use crate::store::{ReadSnapshot, Store, StoreError};
 
@@ -131,7 +132,7 @@ impl ChangePageBuilder<'_> {
         if descriptor.key_range.system || !descriptor.key_range.covers(next_unsent_key, end) {
             return Err(StoreError::HistoryLost);
         }
-        let mut rows = snapshot.iterator(range_rows(
+        let mut rows = snapshot.iterator(data_row_range_between(
             descriptor.data_keyspace.id(),
             next_unsent_key,
             end,
@@ -224,7 +225,9 @@ impl<'v> ChangeLogReader<'v> {
         if position >= end {
             return Ok(reader);
         }
-        let mut change_start = reader.load_next_page()?.ok_or(StoreError::HistoryLost)?;
+        let mut change_start = reader
+            .load_next_stored_page()?
+            .ok_or(StoreError::HistoryLost)?;
         while change_start < position {
             change_start += reader.change_at(change_start)?.encoded_len() as u64;
         }
@@ -265,14 +268,14 @@ impl<'v> ChangeLogReader<'v> {
             .drain(..self.bytes.len().min(consumed_bytes as usize));
         self.buffer_start += consumed_bytes;
         while self.bytes.len() < offset + length {
-            self.load_next_page()?;
+            self.load_next_stored_page()?;
         }
         Ok(&self.bytes[offset..offset + length])
     }
 
     /// Appends the next stored page to the buffer. Returns the position of the first change that
     /// begins in it, if any.
-    fn load_next_page(&mut self) -> Result<Option<u64>, StoreError> {
+    fn load_next_stored_page(&mut self) -> Result<Option<u64>, StoreError> {
         let prefix = session_prefix(self.snapshot.descriptor().session_keyspace.id());
         let page_number = (self.buffer_start + self.bytes.len() as u64) / PAGE_BYTES;
         let row = self
