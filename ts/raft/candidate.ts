@@ -58,6 +58,7 @@ export class CandidateState {
   onLeaderDisconnected(): VoteRequest | null {
     const { electionTicks, heartbeatTicks } = this.#config;
     const healthRank = HEALTH.indexOf(this.health);
+    // `isElectionDue` adds `electionTicks` per health rank, so this leaves a wait of `heartbeatTicks` per rank.
     this.#electionElapsed = Math.max(
       this.#electionElapsed,
       this.#randomizedTimeout + healthRank * (electionTicks - heartbeatTicks),
@@ -89,6 +90,7 @@ export class CandidateState {
    */
   isElectionDue(role: Role): boolean {
     const { allVoters } = this.#log.confs.current;
+    // Once it is a candidate, a sole voter only waits for its own vote to become durable.
     if (allVoters.length === 1 && allVoters[0] === this.#config.id) return role === 'follower';
     return this.#electionElapsed >= this.#randomizedTimeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
   }
@@ -102,6 +104,7 @@ export class CandidateState {
   }
 
   get canCampaign(): boolean {
+    // A group that was created by a split starts with data, which a replica with an empty log has not received yet.
     if (this.#config.needsInitialState === true && this.#log.last === 0) return false;
     return this.health !== 'stalled' && this.votingEnabled && this.#isEligibleVoter;
   }

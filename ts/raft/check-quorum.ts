@@ -4,8 +4,8 @@
 //          paused.
 // Why:     messages that arrived during a pause are read before the next tick, so a tick without responses means that
 //          the followers were silent. A pause restarts the window, because the responses to earlier messages may be
-//          lost. Repeated pauses extend the window to at most twice its length. If it ends without responses, the
-//          followers were really silent, because the leader read its sockets before every tick of the window.
+//          lost. Repeated pauses extend the window to at most twice its length. If such an extended window ends without
+//          responses, the followers were really silent, because the leader read its sockets before every tick.
 // Assumes: each timer callback causes one tick, and missed ticks are not replayed (safety rule 8 in
 //          docs/design-safety.md).
 // Tested:  transcripts/paused-process.txt, often-paused-leader.txt; safety-rules.test.ts (rule 8).

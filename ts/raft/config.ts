@@ -25,7 +25,10 @@ export interface RaftConfig {
   readonly appendBytesMax: number;
   /** The maximum log bytes that are proposed but not committed. A single entry is allowed regardless of its size. */
   readonly uncommittedBytesMax: number;
-  /** The maximum lag, in log bytes, up to which the leader retains the log for a member. */
+  /**
+   * The maximum lag, in log bytes, up to which the leader retains the log for a member. Beyond it, the member may need
+   * a snapshot.
+   */
   readonly catchUpBytesMax: number;
   /**
    * The catch-up rate of a lagging follower, in log bytes per tick on top of the log's growth. The limit applies only

@@ -67,8 +67,10 @@ export function replyToStaleTerm(m: Message, term: number): Message | null {
         from: m.to,
         to: m.from,
         term,
-        // Zero matches no replication session, so the sender uses only the reply's term. Echoing `m.session` would be
-        // unsafe: the sender may lead the current term too, and session numbers restart in each term.
+        // The session is a number that a leader sends to each follower, and it ignores replies that do not echo it.
+        // Zero matches no session, so the receiver uses only the reply's term, not the fields below. Echoing
+        // `m.session` would be unsafe: the sender of `m` may lead the current term too, and session numbers restart in
+        // each term.
         session: 0,
         granted: false,
         index: 0,

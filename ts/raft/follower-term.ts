@@ -38,7 +38,8 @@ export class FollowerTermState {
     this.#matchIndex = log.commit;
   }
 
-  // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log (safety rule 2).
+  // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log
+  // (safety rule 2 in docs/design-safety.md).
   // Claim:   every entry that the leader counts for this replica is on this replica's disk and equals the leader's
   //          entry.
   // Why:     both conditions are needed. A suffix from an old term can be durable but wrong, and a matching entry may
@@ -63,8 +64,8 @@ export class FollowerTermState {
 
   /**
    * Resets the session and read round that replies echo, after the connection to the leader broke. Both numbers
-   * otherwise only grow. A forged message with a number that is too high would then make the leader discard every reply
-   * until the next term.
+   * otherwise only grow, so without a reset, one forged message with too high a number would make the leader discard
+   * every reply until the next term.
    */
   resetSession(): void {
     this.#session = 0;

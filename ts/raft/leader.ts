@@ -22,6 +22,9 @@ export const EMPTY: readonly never[] = Object.freeze([]);
  * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
  * of one event-loop turn therefore share an append, and every message carries the latest commit index and read round
  * (the number of a batch of ReadIndex reads).
+ *
+ * Messages also carry a session number, which changes when the follower's progress is reset. Replies echo it, so that
+ * those from before a reset can be ignored. "Health" is the state of a replica's disk (see `Health`).
  */
 export class LeaderState {
   readonly term: number;
@@ -50,8 +53,9 @@ export class LeaderState {
     );
     // SAFETY: after a restart, the commit index from disk may be lower than the index of the oldest known
     // configuration. That configuration's entry is committed, so every leader has it (Raft paper, §5.4.3), and the
-    // commit index may advance to it. It must do so now, because the leader may need to send a snapshot to reach a
-    // quorum, and never sends one from before that entry.
+    // commit index may advance to it.
+    // It must advance now, because the leader sends no snapshot from before that entry, and a snapshot covers only
+    // committed entries. Otherwise a quorum that depends on a follower that needs a snapshot could never form.
     // Tested:  test/raft/safety-rules.test.ts
     if (log.confs.firstIndex <= log.last) log.commitTo(log.confs.firstIndex);
     this.term = term;
@@ -130,7 +134,7 @@ export class LeaderState {
    * Starts a leadership transfer to a caught-up follower, unless one is in progress. Returns false if no follower is
    * eligible, or if the backoff after a failed transfer has not elapsed.
    *
-   * @param minHealth - The worst health that the transferee may have.
+   * @param worstHealth - The worst health that the transferee may have.
    * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
    */
   transferLeadership(
@@ -317,7 +321,7 @@ export class LeaderState {
   // Claim:   the leader never again counts or waits for an acknowledgement of the lost entries.
   // Why:     the follower's progress is reset, and gets a new session. Replies to earlier messages carry an older
   //          session and are ignored.
-  // Assumes: the multi-Raft layer calls this before it sends that follower any further message (see log repair).
+  // Assumes: the multi-Raft layer calls this before it sends that follower any further message.
   // Tested:  transcripts/follower-lost-log.txt.
   onFollowerLostLog(id: ReplicaId): void {
     if (this.#followers.get(id) === undefined) return;
@@ -400,8 +404,8 @@ export class LeaderState {
   // Claim:   a committed entry is durable on a quorum, and every later leader has it.
   // Why:     each voter, including the leader, is counted only up to its durable index. The entry at the new commit
   //          index is of the current term, so that quorum rejects any candidate that lacks it (Raft paper, §5.4.1).
-  // Assumes: followers acknowledge only durable, matching entries (safety rule 2), and `RaftLog.markDurable` ignores
-  //          stale notifications for the leader's own log.
+  // Assumes: followers acknowledge only durable, matching entries (safety rule 2 in docs/design-safety.md), and
+  //          `RaftLog.markDurable` ignores stale notifications for the leader's own log.
   // Tested:  transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, which checks CommittedOnQuorum after every
   //          step.
   #maybeCommit(): void {

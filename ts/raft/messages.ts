@@ -1,6 +1,6 @@
 // The messages that the replicas of a group exchange, and the types that they contain.
 
-/** A replica's id within its Raft group, from 1 to 2^32 - 1. Zero means no replica. */
+/** A replica's id within its Raft group: a positive safe integer. Zero means no replica. */
 export type ReplicaId = number;
 
 /** The state that must survive a crash: the current term and the vote cast in it. `commit` is only a lower bound. */

@@ -80,6 +80,7 @@ export class ProgressTracker {
     const { current } = this.#log.confs;
     const isFull = (voter: ReplicaId) => (voter === id ? leaderHealth : this.get(voter)?.health) === 'full';
     const full = current.allVoters.filter(isFull);
+    // The leader has no `Progress`, so `reachable` is undefined for it, and it counts as reachable.
     const canAppend = (voter: ReplicaId) => !isFull(voter) && this.get(voter)?.reachable !== false;
     return leaderHealth !== 'full' && current.voteResult(canAppend) === 'won' ? EMPTY : full;
   }

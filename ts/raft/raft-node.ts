@@ -448,12 +448,16 @@ export class RaftNode {
    * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
    */
   transferLeadershipTo(id: ReplicaId): boolean {
-    return this.#leaderState?.transferLeadership('full', this.#candidateState.health, false, id) ?? false;
+    return (
+      this.#leaderState?.transferLeadership('full', this.#candidateState.health, /* ignoreBackoff */ false, id) ?? false
+    );
   }
 
   /** Returns whether `transferLeadershipTo(id)` would start a transfer now. */
   canTransferLeadershipTo(id: ReplicaId): boolean {
-    return this.transferee === 0 && (this.#leaderState?.chooseTransferee('full', false, id) ?? 0) !== 0;
+    return (
+      this.transferee === 0 && (this.#leaderState?.chooseTransferee('full', /* ignoreBackoff */ false, id) ?? 0) !== 0
+    );
   }
 
   /**
@@ -540,7 +544,8 @@ export class RaftNode {
   /** Starts a pre-vote, which changes no persistent state on any replica (Raft thesis, §9.6). */
   #becomePreCandidate(): void {
     this.#setRole('preCandidate', 0);
-    for (const m of this.#candidateState.startVoteRound('preVote', this.term + 1, false)) this.#outbox.sendNow(m);
+    for (const m of this.#candidateState.startVoteRound('preVote', this.term + 1, /* isTransfer */ false))
+      this.#outbox.sendNow(m);
     this.#countVote(this.id, true);
   }
 

@@ -44,7 +44,7 @@ export class ThriftyReplication {
     }
   }
 
-  /** Called when a quorum has echoed `round`. */
+  /** Called when a quorum has acknowledged `round`, the number of a batch of ReadIndex reads. */
   onConfirmed(round: number): void {
     for (const follower of this.#followers) follower.deferRounds = follower.ackedRound < round;
   }

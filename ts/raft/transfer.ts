@@ -36,6 +36,7 @@ export class LeadershipTransfer {
   constructor(timeoutTicks: number) {
     this.#timeoutTicks = timeoutTicks;
     this.#backoffTicks = timeoutTicks / 2;
+    // The first attempt need not wait for a backoff.
     this.#elapsed = timeoutTicks;
   }
 
@@ -89,9 +90,9 @@ export class LeadershipTransfer {
 
   /**
    * Returns the best eligible follower, or zero if there is none. The transferee of the last failed attempt ranks last.
-   * The others rank by health, and then by match index.
+   * The others rank by disk health, and then by match index.
    *
-   * @param minHealth - The worst health that the transferee may have.
+   * @param worstHealth - The worst health that the transferee may have. `HEALTH` lists the values from best to worst.
    */
   choose(followers: Iterable<Progress>, minHealth: Health, isEligible: (follower: Progress) => boolean): ReplicaId {
     let best: Progress | null = null;

@@ -28,6 +28,7 @@ export function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex
     return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
   // Up to `matchIndex`, both logs must be identical. After the commit index, no entry may have a lower term than the
   // last committed entry.
+  // If there is nothing to compare with, the message's own term is used, which passes the check.
   const localTerm = m.index <= matchIndex && log.hasTermAt(m.index) ? log.termAt(m.index) : m.logTerm;
   if (localTerm !== m.logTerm) return describeConflict(m.index, m.logTerm, localTerm);
   const committedTerm = log.termAt(log.commit);
