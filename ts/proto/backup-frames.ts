@@ -12,8 +12,8 @@ export interface BackupRequest {
   /** Counts from 0. The last index may be repeated if its response was lost. */
   readonly chunkIndex: number;
   /**
-   * Zero requests a new backup of all shards. Between nodes, a nonzero id requests only the shard in the frame header,
-   * as of that cross-shard snapshot (a point-in-time view of several shards).
+   * Zero requests a new backup of all shards. A nonzero id is sent only from one node to another, and identifies a
+   * point-in-time view of several shards. It requests a backup of one shard from that view: the frame's `group`.
    */
   readonly crossShardSnapshotId?: number;
 }
@@ -27,6 +27,9 @@ export interface BackupReply {
   readonly data: Uint8Array;
 }
 
+/**
+ * @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`, the cluster's first group.
+ */
 export function encodeBackupRequest(
   { backupId, node, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest,
   group = META_GROUP,
@@ -38,7 +41,7 @@ export function encodeBackupRequest(
   wire.BackupRequest.addChunkIndex(builder, chunkIndex);
   wire.BackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
   builder.finish(wire.BackupRequest.endBackupRequest(builder));
-  return encodeFrame(FRAME.backup, group, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
@@ -53,7 +56,7 @@ export function encodeBackupReply(reply: BackupReply, group: number, requestId: 
   wire.BackupReply.addNode(builder, reply.node);
   wire.BackupReply.addData(builder, data);
   builder.finish(wire.BackupReply.endBackupReply(builder));
-  return encodeFrame(FRAME.backupChunk, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.backupChunk, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /** Decodes a reply. `data` shares memory with `body`. */
@@ -86,7 +89,7 @@ export function encodeCompactRequest(jobId: number): Uint8Array {
   wire.CompactRequest.startCompactRequest(builder);
   wire.CompactRequest.addJob(builder, BigInt(jobId));
   builder.finish(wire.CompactRequest.endCompactRequest(builder));
-  return encodeFrame(FRAME.compact, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeCompactRequest(body: Uint8Array): number {
@@ -99,7 +102,7 @@ export function encodeCompactReply(compactions: readonly Compaction[], group: nu
   wire.CompactReply.startCompactReply(builder);
   wire.CompactReply.addJson(builder, json);
   builder.finish(wire.CompactReply.endCompactReply(builder));
-  return encodeFrame(FRAME.compactReply, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.compactReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 const JSON_BYTES_MAX = 1024 * 1024;

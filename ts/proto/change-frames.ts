@@ -9,7 +9,10 @@ import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader } from './table-reader.js';
 
-/** Change kinds. `touch` changes only a key's TTL, and `message` is a Redis pub/sub message. */
+/**
+ * Change kinds. `touch` changes only a key's TTL, `lockAvailable` means that a waiting lock request is now first in its
+ * queue, and `message` is a Redis pub/sub message.
+ */
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
 const CHANGE_HEADER_BYTES = 24;
@@ -60,7 +63,7 @@ export function encodeChangeRequest(request: ChangeRequest): Uint8Array {
       cluster,
     ),
   );
-  return encodeFrame(FRAME.watch, request.group, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.watch, request.group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /**
@@ -87,8 +90,10 @@ export function decodeChangeRequest(body: Uint8Array, group: number): ChangeRequ
 /** Encodes an empty page, which reports that nothing has changed up to `position`. */
 export function encodeNoChanges(position: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
-  builder.finish(WirePage.createChangePage(builder, BigInt(position), BigInt(position), 0, 0));
-  return encodeFrame(FRAME.changes, group, requestId, 0, builder.asUint8Array());
+  builder.finish(
+    WirePage.createChangePage(builder, BigInt(position), BigInt(position), /* nextUnsentKey */ 0, /* changes */ 0),
+  );
+  return encodeFrame(FRAME.changes, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /**
@@ -153,8 +158,9 @@ export class ChangeReader {
 }
 
 /**
- * Decodes the result of a `retainChanges` command, or of a `lock` command that has to wait. The result gives the
- * current end of the change log, from which the client can start watching, and the shard's end key.
+ * Decodes the result of a command that precedes a watch: `retainChanges`, which makes the shard keep a change log, or a
+ * `lock` that has to wait. The result gives the current end of the change log, from which the client can start
+ * watching, and the shard's end key.
  *
  * @param value - Encoded as `| group u32 | cluster id, 16 bytes | end key |`.
  * @throws ERAFT_BAD_REQUEST
@@ -172,6 +178,7 @@ export function decodeChangeLogEnd(
 
 function readKey(table: TableReader, slot: number): Uint8Array {
   const { start, count } = table.vector(slot, 1);
+  // A range bound may be a key followed by a zero byte, which is that key's immediate successor.
   if (count > LIMITS.keyBytesMax + 1) throw malformed(`a key of ${count} bytes exceeds the key size limit`);
   return new Uint8Array(table.bytes.subarray(start, start + count));
 }

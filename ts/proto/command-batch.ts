@@ -105,7 +105,7 @@ export class CommandBuffer {
   /**
    * Appends one command header, and copies its key and value.
    *
-   * @param parts - The number of sub-commands that will follow.
+   * @param subcommandCount - The number of sub-commands that will follow.
    * @param number - The command's numeric argument. A safe integer, encoded as two's complement.
    */
   add(kind: number, flags: number, parts: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
@@ -123,7 +123,7 @@ export class CommandBuffer {
     this.#headerWords.length = offset + HEADER_WORDS;
   }
 
-  /** Returns the key length of the most recently added command. */
+  /** Returns the key length of the most recently added command. `reserve(0)` only fetches the backing array. */
   lastKeyBytes(): number {
     return this.#headerWords.reserve(0)[this.#headerWords.length - HEADER_WORDS + 1] ?? 0;
   }
@@ -191,7 +191,7 @@ export function writeFrameDataOffset(headerCount: number): number {
 
 /** A session id, and the secret that proves ownership of the session: 8 random bytes that are not all zero. */
 export interface SessionCredentials {
-  /** The revision of the command that registered the session. */
+  /** The revision (the shard's command counter) of the command that registered the session. */
   readonly id: number;
   readonly secret: Uint8Array;
 }
@@ -244,7 +244,7 @@ export function encodeSingleCommand(
   const frame = allocateWriteFrame(1, buffer.dataBytes);
   buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
   buffer.copyData(frame, writeFrameDataOffset(1), 0, buffer.dataBytes);
-  stampRequest(frame, FRAME.write, 0, 0, group);
+  stampRequest(frame, FRAME.write, /* requestId */ 0, /* deadlineMs */ 0, group);
   return frame;
 }
 
@@ -272,6 +272,7 @@ export interface BatchSummary {
 export function decodeBatchSummary(body: Uint8Array): BatchSummary {
   const table = new TableReader(body);
   const headerCount = table.vector(4, COMMAND_HEADER_BYTES).count;
+  // Called only to check the bounds of the data section.
   table.vector(5, 1);
   return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
 }

@@ -65,7 +65,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   wire.Hello.addCluster(builder, cluster);
   wire.Hello.addClient(builder, client);
   builder.finish(wire.Hello.endHello(builder));
-  return encodeFrame(FRAME.hello, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.hello, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeHello(body: Uint8Array): Hello {
@@ -95,7 +95,7 @@ export function encodeWelcome(welcome: Welcome): Uint8Array {
   wire.Welcome.addBatchCommandsMax(builder, welcome.batchCommandsMax);
   wire.Welcome.addInflightBatchesMax(builder, welcome.inflightBatchesMax);
   builder.finish(wire.Welcome.endWelcome(builder));
-  return encodeFrame(FRAME.welcome, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.welcome, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeWelcome(body: Uint8Array): Welcome {
@@ -125,7 +125,7 @@ export function encodeLeader(leader: Leader, endpoints: string, group: number): 
   wire.Leader.addEndpoints(builder, endpointsOffset);
   wire.Leader.addRemoved(builder, leader.removed === true);
   builder.finish(wire.Leader.endLeader(builder));
-  return encodeFrame(FRAME.leader, group, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.leader, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: string } {
@@ -140,7 +140,7 @@ export function encodeCloseReadSnapshot(snapshotId: number, group: number, reque
   wire.CloseReadSnapshot.startCloseReadSnapshot(builder);
   wire.CloseReadSnapshot.addSnapshot(builder, BigInt(snapshotId));
   builder.finish(wire.CloseReadSnapshot.endCloseReadSnapshot(builder));
-  return encodeFrame(FRAME.closeReadSnapshot, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.closeReadSnapshot, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /**
@@ -157,7 +157,7 @@ export function encodeStatusReply(json: string, group: number, requestId: number
   wire.StatusReply.startStatusReply(builder);
   wire.StatusReply.addJson(builder, jsonOffset);
   builder.finish(wire.StatusReply.endStatusReply(builder));
-  return encodeFrame(FRAME.statusReply, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.statusReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeStatusReply(body: Uint8Array): string {
@@ -182,7 +182,7 @@ export function encodeError(error: EraftError, group: number, requestId: number)
   wire.ErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
   wire.ErrorReply.addShard(builder, error.shard ?? 0);
   builder.finish(wire.ErrorReply.endErrorReply(builder));
-  return encodeFrame(FRAME.error, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.error, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /**

@@ -65,9 +65,9 @@ export type ControlMessage =
   | { readonly type: 'unquiesce'; readonly group: number }
   | ({ readonly type: 'descriptor' } & ShardDescriptor)
   /**
-   * Anti-entropy: hash sums over the sender's shard map (ts/placement/digest.ts). `group` is the meta group. A single sum
-   * covers the whole map. If it differs, the receiver replies with one sum per bucket, and is then sent the descriptors
-   * of the buckets that differ.
+   * Lets two nodes find differences between their caches of shard descriptors (ts/placement/digest.ts). `group` is the
+   * meta group. The first message has one hash sum over all descriptors. If the receiver's sum differs, it replies with
+   * one sum per bucket of descriptors, and the sender then sends the descriptors of the buckets that differ.
    */
   | { readonly type: 'digest'; readonly group: number; readonly sums: readonly number[] }
   /**
@@ -75,7 +75,7 @@ export type ControlMessage =
    * (ts/multiraft/peers/partial-partition.ts). `group` is the meta group.
    */
   | { readonly type: 'unreachableCount'; readonly group: number; readonly confIndex: number; readonly count: number }
-  /** The sender receives nothing from the receiver, which must reconnect. */
+  /** The sender no longer receives any frames from the receiver, so the receiver must open a new connection. */
   | { readonly type: 'reconnect'; readonly group: number }
   /**
    * To a leader: move the keys from `key` upwards to the new group `id`. If `end` is set, split only if the shard still
@@ -126,7 +126,7 @@ function buildFrame(serialized: readonly string[]): Uint8Array {
   const head = Buffer.from(`[${serialized.join()}]`);
   const frame = new Uint8Array(PEER_PREFIX_BYTES + head.length);
   frame.set(head, PEER_PREFIX_BYTES);
-  return sealPeerFrame(frame, PEER_FRAME.controlMessages, 0);
+  return sealPeerFrame(frame, PEER_FRAME.controlMessages, /* tailBytes */ 0);
 }
 
 /** @throws ERAFT_BAD_REQUEST */

@@ -48,6 +48,7 @@ export type CrossShardSnapshotRequest =
   /** `isShortLived` marks a snapshot that serves only one round of point reads. */
   | { readonly type: 'open'; readonly ranges: readonly HexKeyRange[]; readonly isShortLived: boolean }
   | { readonly type: 'close'; readonly id: number; readonly isShortLived: boolean }
+  /** Checks that a shard's leader is available, and returns the shard's key range. */
   | { readonly type: 'probe' }
   | SnapshotStep;
 
@@ -72,6 +73,7 @@ export function findShardForKey<S extends HexKeyRange>(shards: readonly S[], key
 export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number =>
   Number(a.first > b.first) - Number(a.first < b.first);
 
+/** Allows one byte more than the longest key, because a range bound may be a key followed by a zero byte. */
 const isKey: Validator = (key) =>
   typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
 
@@ -98,7 +100,7 @@ const REQUEST_VALIDATORS = new Map<unknown, Validator>([
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
 export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotRequest, group = META_GROUP): Uint8Array {
-  return checkFrameSize(encodeJson(request, FRAME.crossShardSnapshot, group, 0));
+  return checkFrameSize(encodeJson(request, FRAME.crossShardSnapshot, group, /* requestId */ 0));
 }
 
 /** @throws ERAFT_BAD_REQUEST */

@@ -61,6 +61,7 @@ export class EntryReader {
       if ((keyLengthAndFlags & VALUE_OMITTED) === 0) bytes += valueBytes;
       else this.hasOmittedValues = true;
       bytes += keyBytes;
+      // Throws if the revision is not a safe integer.
       readU64(body, offset + 8);
     }
     if (bytes !== dataBytes) throw malformed('the entry lengths do not match the data length');
@@ -99,6 +100,7 @@ export class EntryReader {
       bytes += u32At(this.#table.bytes, offset);
       isAnyOmitted ||= (u32At(this.#table.bytes, offset + 4) & VALUE_OMITTED) !== 0;
     }
+    // At least 1, because zero means that no value was omitted.
     return isAnyOmitted ? Math.max(bytes, 1) : 0;
   }
 

@@ -67,7 +67,7 @@ export interface FrameHeader {
 }
 
 /**
- * Decodes the header of a frame.
+ * Decodes the header of a frame, except for the neighbor field (see `readNeighbor`).
  *
  * ```text
  * 0      1          4       8         12            16

@@ -21,7 +21,7 @@ import { malformed, TableReader } from './table-reader.js';
  * both.
  */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;
-const VALID_ROLES: readonly number[] = [1, 2, 3, 4];
+const VALID_ROLES: readonly number[] = [ROLE.voter, ROLE.outgoing, ROLE.voter | ROLE.outgoing, ROLE.learner];
 
 /** One member of a group. */
 export interface Member {
@@ -35,17 +35,23 @@ export interface Member {
 /** A group's members and replicated settings. */
 export interface GroupConf {
   readonly members: ReadonlyMap<ReplicaId, Member>;
-  /** The lowest id that has never been assigned. Zero if membership has never changed. */
+  /**
+   * Ids are assigned in ascending order, so this is above all past and present members' ids. Zero if membership has
+   * never changed.
+   */
   readonly nextId: number;
   /** The target number of voters. A group with fewer members has fewer voters. */
   readonly voters: number;
-  /** The version of replicated behaviour that all nodes support, like etcd's cluster version. It never decreases. */
+  /**
+   * The version of replicated behaviour that all nodes support, like etcd's cluster version. It never decreases.
+   * `level.since` is the first eraft version that supports it.
+   */
   readonly level: FeatureLevel;
   /** In the first configuration of a group that a split created, the id of the parent group. Otherwise zero. */
   readonly parent: number;
   /**
-   * The split limits that an operator has set (meta group only). They are stored here because the meta group cannot
-   * store them as keys before the first split.
+   * The size and load above which shards split, if an operator has set them (meta group only). They are not stored with
+   * the other cluster metadata, because until the first split the meta group's keys belong to the clients.
    */
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   /** The split that created this group. Absent for the meta group. */
@@ -97,7 +103,13 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
     .sort(([idA], [idB]) => idA - idB)
     .map(([id, { directoryId, role, address }]) => {
       const addressOffset = builder.createString(address);
-      return MemberTable.createMember(builder, BigInt(id), BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`), role, addressOffset);
+      return MemberTable.createMember(
+        builder,
+        BigInt(id),
+        BigInt(`0x${directoryId ?? NO_DIRECTORY_ID}`),
+        role,
+        addressOffset,
+      );
     });
   const since = builder.createString(level.since);
   const vector = ConfTable.createMembersVector(builder, offsets);
@@ -157,7 +169,7 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
   if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
   const hasRole = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
   if (!hasRole(ROLE.voter)) throw malformed('the group has no voter');
-  const level = { number: table.u32(3, 1), since: table.string(4, VERSION_LENGTH_MAX) };
+  const level = { number: table.u32(3, /* defaultValue */ 1), since: table.string(4, VERSION_LENGTH_MAX) };
   if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
   return { members, nextId, voters, level, parent: table.u32(5), ...readSplitFields(table) };
 }

@@ -11,7 +11,7 @@ export function encodeJson(content: object, kind: number, group: number, request
   JsonBody.startJsonBody(builder);
   JsonBody.addJson(builder, json);
   builder.finish(JsonBody.endJsonBody(builder));
-  return encodeFrame(kind, group, request, 0, builder.asUint8Array());
+  return encodeFrame(kind, group, request, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /** @throws ERAFT_BAD_REQUEST if the body is not a JSON object, or is longer than `bytesMax`. */

@@ -3,7 +3,7 @@
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
-import { FRAME } from './frame.js';
+import { FRAME, META_GROUP } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
@@ -96,7 +96,8 @@ const JSON_BYTES_MAX = 1024 * 1024;
 
 const isNode = hasFields({
   id: isNonNegativeInteger,
-  directoryId: (directoryId) => directoryId === null || (typeof directoryId === 'string' && DIRECTORY_ID_PATTERN.test(directoryId)),
+  directoryId: (directoryId) =>
+    directoryId === null || (typeof directoryId === 'string' && DIRECTORY_ID_PATTERN.test(directoryId)),
   role: isString(),
   address: isString(),
   peerAddress: isString(),
@@ -116,7 +117,7 @@ const isReply = hasFields({
 
 /** @param token - The access token of a node that joins through the peer port, which has no HTTP header to carry it. */
 export function encodeMembersRequest(request: MembersRequest, token?: string): Uint8Array {
-  return encodeJson({ ...request, token }, FRAME.members, 1, 0);
+  return encodeJson({ ...request, token }, FRAME.members, META_GROUP, /* requestId */ 0);
 }
 
 /**
@@ -179,6 +180,7 @@ export function decodeMembersReply(body: Uint8Array): MembersReply {
   throw malformed('invalid membership reply');
 }
 
+/** Returns a field of a join request, and throws unless it is a string that matches `pattern`. */
 function matchString(value: unknown, pattern: RegExp): string {
   if (typeof value === 'string' && pattern.test(value)) return value;
   throw malformed('the join request has an invalid directory id, address or version');

@@ -186,6 +186,7 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
   return frame;
 }
 
+/** Writes one fixed-size message. ts/raft/messages.ts describes the fields. */
 function writeMessage(view: DataView, offset: number, { group, message, recordBytes }: OutgoingMessage): void {
   view.setUint8(offset, MESSAGE_TYPE_NUMBERS.get(message.type) ?? 0);
   view.setUint8(offset + 1, flagsOf(message));
@@ -245,6 +246,7 @@ function readMessage(head: Uint8Array, offset: number, start: number): IncomingM
   const recordBytes = u32At(head, offset + 104);
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
+    // An append has records exactly if its index range is not empty.
     if (recordBytes > 0 !== message.last > message.index)
       throw malformed('the index range of an append does not match its records');
   } else if (recordBytes > 0) throw malformed(`a ${type} message must not carry log records`);
@@ -305,6 +307,7 @@ export function randomInitialId(random: Random): number {
   return 1 + Math.floor(random() * 2 ** 52);
 }
 
+/** The head of a frame in which a node forwards a client's request to the leader, or the leader replies. */
 export interface ForwardHead {
   /** An id that the forwarding node chooses and the reply repeats. Different processes use different ids. */
   readonly requestId: number;
@@ -319,7 +322,11 @@ export interface ForwardHead {
  * head: 0 root offset = 16 | 8 vtable {8, 16, 8, 4} | 16 table {to vtable 8, deadline, request}
  * ```
  */
-export function encodeForward(kind: 3 | 4, { requestId, deadlineMs }: ForwardHead, tail: Uint8Array): Uint8Array {
+export function encodeForward(
+  kind: typeof PEER_FRAME.forwardRequest | typeof PEER_FRAME.forwardReply,
+  { requestId, deadlineMs }: ForwardHead,
+  tail: Uint8Array,
+): Uint8Array {
   const frame = new Uint8Array(PEER_PREFIX_BYTES + 32);
   const view = new DataView(frame.buffer, PEER_PREFIX_BYTES);
   view.setUint32(0, 16, true);

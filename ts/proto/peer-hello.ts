@@ -1,8 +1,8 @@
 // Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
 //
 // The handshake detects a node whose data was wiped or rolled back, which Raft cannot tolerate. A wiped data directory
-// has a new directory id (`directoryId`). A rolled-back one lacks an incarnation (the random id of one process start) that its
-// peers remember.
+// has a new directory id. To detect a rollback, each process start gets a random id, its incarnation, which both the
+// node and its peers persist. A rolled-back directory lacks an incarnation that the peers remember.
 import { Builder } from 'flatbuffers';
 import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
@@ -54,7 +54,10 @@ export interface PeerHello {
   readonly confirmedIncarnation: string | null;
   /** The meta group's members, in the sender's committed and uncommitted configurations. */
   readonly members: readonly number[];
-  /** A node whose id is lower and not in `members` was removed permanently. Zero if membership has never changed. */
+  /**
+   * A node whose id is below `nextId` and not in `members` was removed permanently. Zero if membership has never
+   * changed.
+   */
   readonly nextId: number;
   /** The sender's placement labels, such as its zone. */
   readonly labels: Labels;
@@ -70,6 +73,7 @@ export interface PeerRefusal {
 
 export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
+/** Incarnations have the same format as directory ids, so they share these constants and the `DirectoryId` type. */
 const DIRECTORY_ID_DIGITS = 16;
 export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / DIRECTORY_ID_DIGITS;
 const NO_DIRECTORY_ID = '0'.repeat(16);
@@ -152,7 +156,8 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
     nextId: table.u32(18),
     labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
   };
-  if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID) throw malformed('the hello has a zero node id or directory id');
+  if (hello.node === 0 || hello.directoryId === NO_DIRECTORY_ID)
+    throw malformed('the hello has a zero node id or directory id');
   return hello;
 }
 

@@ -24,7 +24,7 @@ export interface AutoSplitRequest extends ExceededLimit {
  * idempotent, so it can be retried. Keys are base64-encoded.
  */
 export type PlacementRequest =
-  /** Returns the current configuration, or the earlier one with the number `at`. */
+  /** Returns the current shard layout, or the earlier one whose `Configuration.number` is `at`. */
   | { readonly type: 'shards'; readonly at?: number | undefined }
   /** Splits a shard so that a new shard starts at `key`. */
   | { readonly type: 'split'; readonly key: string }
@@ -56,10 +56,11 @@ export interface ShardInfo {
   readonly wanted: readonly number[];
   /** The node that an operator has chosen as the preferred leader. */
   readonly wantedLeader?: number | undefined;
+  /** The split that created the shard. */
   readonly origin?: ShardOrigin | undefined;
 }
 
-/** One version of the shard layout. Every change creates a new configuration with the next number. */
+/** One version of the layout of all shards (not a Raft configuration). Every change increments `number`. */
 export interface Configuration {
   readonly number: number;
   /** Sorted by `start`. */
@@ -90,7 +91,7 @@ const isConfiguration = hasFields({ number: isNonNegativeInteger, shards: isList
 
 /** Encodes a whole request frame. */
 export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
-  return encodeJson(request, FRAME.placement, META_GROUP, 0);
+  return encodeJson(request, FRAME.placement, META_GROUP, /* requestId */ 0);
 }
 
 /** Encodes a whole reply frame. */

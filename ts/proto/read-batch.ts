@@ -25,8 +25,8 @@ import { malformed, TableReader } from './table-reader.js';
 export const CONSISTENCY = { linearizable: 0, stale: 1, crossShardSnapshot: 2 } as const;
 /**
  * Read flags. With `absenceTokens`, an absent key is returned with a token in place of a revision, so that a second
- * read can tell whether the key was written in between. With `pointInTime`, even a stale read is rejected while a
- * cross-shard transaction has locked one of its keys.
+ * read can tell whether the key was written in between. `pointInTime` keeps a read from seeing half of a cross-shard
+ * transaction: even a stale read is rejected while such a transaction has locked one of its keys.
  */
 export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
@@ -117,6 +117,7 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
   if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime))
     throw malformed(`unknown read flags ${flags}`);
   const keyCount = table.vector(3, 4).count;
+  // Called only to check the bounds of the data section.
   table.vector(4, 1);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
@@ -157,5 +158,5 @@ export interface ReadResult {
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeReadResult(body: Uint8Array): ReadResult {
   const table = new TableReader(body);
-  return { revision: table.u64(0), entries: new EntryReader(table, 1, false) };
+  return { revision: table.u64(0), entries: new EntryReader(table, /* slot */ 1, /* hasKeys */ false) };
 }

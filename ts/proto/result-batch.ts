@@ -75,7 +75,7 @@ export class ResultReader {
   /** Checks that the counts, flags and lengths are consistent. */
   #validate(dataBytes: number): void {
     const body = this.#table.bytes;
-    let pendingConditions = 0; // failed conditions that the preceding transaction result announced
+    let pendingConditions = 0; // the number of failed-condition results that must still follow a failed transaction
     let commands = 0;
     let bytes = 0;
     for (let i = 0; i < this.#results.count; i++) {
@@ -92,6 +92,7 @@ export class ResultReader {
         commands++;
       }
       if ((flags & VALUE_OMITTED) === 0) bytes += valueBytes;
+      // These reads throw if the revision or the numeric result is not a safe integer.
       readU64(body, offset + 8);
       readI64(body, offset + 16);
     }
@@ -129,7 +130,10 @@ export class ResultReader {
     return u32At(this.#table.bytes, this.#resultOffset + 4);
   }
 
-  /** For a failed transaction, the number of failed conditions that follow. For a failed condition, its index. */
+  /**
+   * For a failed transaction, the number of failed conditions that follow. A failed condition reuses this field for its
+   * index in the transaction.
+   */
   get conditionCount(): number {
     return u16At(this.#table.bytes, this.#resultOffset + 2);
   }

@@ -14,6 +14,7 @@ export const SNAPSHOT = { none: 0, open: 1 } as const;
 
 export interface ScanRequest {
   readonly linearizable: boolean;
+  /** The page must reflect every command up to this revision. */
   readonly minRevision: number;
   /** The inclusive start of the range. Empty means unbounded. */
   readonly first: Uint8Array;
@@ -27,7 +28,10 @@ export interface ScanRequest {
   readonly snapshot: number;
 }
 
-/** Encodes a scan frame. The caller must still set the request id and the deadline in its header. */
+/**
+ * Encodes a scan frame. The caller must still set the request id and the deadline in its header. The group defaults to
+ * `META_GROUP`, the cluster's first Raft group.
+ */
 export function encodeScanRequest(request: ScanRequest): Uint8Array {
   const builder = new Builder(256);
   const first = Wire.createFirstVector(builder, request.first);
@@ -43,7 +47,7 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   Wire.addPageBytes(builder, request.pageBytes);
   Wire.addSnapshot(builder, BigInt(request.snapshot));
   builder.finish(Wire.endScanRequest(builder));
-  return encodeFrame(FRAME.scan, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /**
@@ -92,7 +96,7 @@ export function decodeScanPage(body: Uint8Array): ScanPage {
     revision: table.u64(0),
     more: table.bool(1),
     snapshot: table.u64(2),
-    entries: new EntryReader(table, 3, true),
+    entries: new EntryReader(table, /* slot */ 3, /* hasKeys */ true),
   };
   if (page.more && page.entries.count === 0) throw malformed('an empty scan page reports that more keys follow');
   return page;

@@ -18,7 +18,9 @@ export interface ShardMap {
   readonly shards: readonly { readonly start: Uint8Array; readonly group: number }[];
 }
 
-/** The map of a new cluster, in which one shard has all keys. */
+/**
+ * The map of a new cluster. Until the first split, the meta group (which stores cluster metadata) also has all keys.
+ */
 export const INITIAL_SHARD_MAP: ShardMap = { version: 0, shards: [{ start: NO_BYTES, group: META_GROUP }] };
 
 /** Returns the index of the shard that contains `key`. */
@@ -89,7 +91,7 @@ export function encodeShardMap(map: ShardMap, group: number, requestId: number):
   Wire.addShards(builder, shards);
   Wire.addData(builder, data);
   builder.finish(Wire.endShardMap(builder));
-  return encodeFrame(FRAME.shardMap, group, requestId, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.shardMap, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 function commonPrefixLength(a: Uint8Array, b: Uint8Array): number {

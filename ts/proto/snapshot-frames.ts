@@ -62,7 +62,7 @@ export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
   OfferTable.addId(builder, id);
   OfferTable.addChunks(builder, offer.chunkCount);
   OfferTable.addBytes(builder, BigInt(offer.bytes));
-  return finishPeerFrame(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer, 0);
+  return finishPeerFrame(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -78,6 +78,7 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
     chunkCount: table.u32(6),
     bytes: table.u64(7),
   };
+  // The file's header and trailer are sent as chunks too, so there are at least two.
   const isValid =
     offer.index > 0 && offer.logTerm <= offer.term && offer.chunkCount >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
   if (!isValid) throw malformed('invalid snapshot offer');
@@ -93,7 +94,7 @@ export function encodeSnapshotAck({ group, transferId, nextChunk, rejection }: S
   AckTable.addNext(builder, nextChunk);
   AckTable.addRejection(builder, rejectionOffset);
   AckTable.addGroup(builder, group);
-  return finishPeerFrame(builder, AckTable.endSnapshotAck(builder), PEER_FRAME.snapshotAck, 0);
+  return finishPeerFrame(builder, AckTable.endSnapshotAck(builder), PEER_FRAME.snapshotAck);
 }
 
 /** @throws ERAFT_BAD_REQUEST */

@@ -1,6 +1,7 @@
 // Encodes requests for system keys, which hold cluster metadata as strings and which clients cannot address. The meta
-// group (the cluster's first Raft group) stores them once the first split has moved the client keys out of it. Only the
-// `users` key also exists before that split.
+// group (the cluster's first Raft group) stores them. It starts out with the client keys, and has system keys only
+// after the first split has moved those away. The exception is the key `users`, which holds the user accounts and can
+// exist before that split.
 import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
@@ -51,12 +52,12 @@ export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAb
 
 /** Encodes a frame that requests one page of the system keys in [first, end). */
 export function encodeSystemScan(first: string, end: string, limit: number, reverse = false): Uint8Array {
-  return encodeScan(first, end, limit, reverse, false);
+  return encodeScan(first, end, limit, reverse, /* keysOnly */ false);
 }
 
 /** Encodes a frame that reads the `users` key. The page is empty if the key does not exist. */
 export function encodeUsersScan(keysOnly: boolean): Uint8Array {
-  return encodeScan('users', '', 1, false, keysOnly);
+  return encodeScan('users', /* end */ '', /* limit */ 1, /* reverse */ false, keysOnly);
 }
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
@@ -77,7 +78,7 @@ function encodeScan(first: string, end: string, limit: number, reverse: boolean,
   ScanRequest.addPageBytes(builder, PAGE_BYTES);
   ScanRequest.addSystem(builder, true);
   builder.finish(ScanRequest.endScanRequest(builder));
-  return encodeFrame(FRAME.scan, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.scan, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 function toRawCommand(command: SystemCommand): RawCommand {
@@ -98,6 +99,7 @@ function encodeBatch(rawCommands: readonly RawCommand[], subcommandCount: number
   CommandBatch.startCommandsVector(builder, rawCommands.length + (subcommandCount > 0 ? 1 : 0));
   for (const { kind, key, value, number } of rawCommands.toReversed()) {
     const lengths = [Buffer.byteLength(key), Buffer.byteLength(value)] as const;
+    // The header's fields are kind, flags, sub-command count, key length, value length, a reserved zero, and number.
     CommandHeader.createCommandHeader(builder, kind, 0, 0, ...lengths, 0, BigInt(number));
   }
   if (subcommandCount > 0)
@@ -108,5 +110,5 @@ function encodeBatch(rawCommands: readonly RawCommand[], subcommandCount: number
   CommandBatch.addData(builder, data);
   CommandBatch.addSystem(builder, true);
   builder.finish(CommandBatch.endCommandBatch(builder));
-  return encodeFrame(FRAME.write, META_GROUP, 0, 0, builder.asUint8Array());
+  return encodeFrame(FRAME.write, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }

@@ -55,8 +55,8 @@ export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
 }
 
 /**
- * Encodes the value of a prepare command, with as many of the sorted `keys` as fit.
- * Each key is encoded as `| needs value u8 | length u16 | key |`.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. Each key is encoded as `| needs
+ * value u8 | length u16 | key |`.
  */
 export function encodeLockRequests(keys: readonly string[], needsValue: (key: string) => boolean): Buffer {
   let text = '';
@@ -69,6 +69,7 @@ export function encodeLockRequests(keys: readonly string[], needsValue: (key: st
 
 export function decodeLockRequests(value: Uint8Array): string[] {
   const [text, keys] = [toLatin1(value), [] as string[]];
+  // `offset` is the start of a key. The two bytes before it hold the key's length.
   for (let offset = LOCK_REQUEST_HEADER_BYTES; offset < text.length; ) {
     const end = offset + text.charCodeAt(offset - 2) + (text.charCodeAt(offset - 1) << 8);
     keys.push(text.slice(offset, end));
@@ -78,8 +79,9 @@ export function decodeLockRequests(value: Uint8Array): string[] {
 }
 
 /**
- * Returns the lock's name and a count. In a read set, `count` is the number of keys. In a write set, it is the number
- * of payloads that follow this one.
+ * Returns the name of the participant's lock (a 16-byte id that covers all of its locked keys), and a count. In a read
+ * set, `count` is the number of keys. A write set may span several payloads, and `count` is the number that follow this
+ * one.
  *
  * @throws ERAFT_BAD_REQUEST
  */
@@ -91,5 +93,6 @@ export function decodeTxnPayloadHeader(payload: Uint8Array): { readonly name: st
 
 /** Returns a write set that releases the lock `name` without changing any key. */
 export function emptyWriteSet(name: string): Buffer {
+  // `concat` pads the rest of the header with zeros.
   return Buffer.concat([fromLatin1(name)], PAYLOAD_HEADER_BYTES);
 }

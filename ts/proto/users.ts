@@ -102,8 +102,8 @@ export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
 export const TOKEN_MS_MAX = 100 * 365 * 86_400_000;
 
 /**
- * The limit for each of `read` and `write`. Both lists are sent along with every Redis script, and must fit in its
- * command (see the ACL scope in proto/command.fbs).
+ * The maximum number of prefixes in each of `read` and `write`. Both lists are embedded in the command that runs a
+ * Redis script, to restrict the keys that the script may use, so they must fit in that command.
  */
 const PREFIXES_MAX = 32;
 const PREFIX_BYTES_MAX = 256;
@@ -153,6 +153,7 @@ export function decodeUsersRequest(body: Uint8Array): UsersRequest {
 
 /** @throws ERAFT_BAD_REQUEST */
 export function validateUserName(name: unknown): string {
+  // The lookahead rejects access tokens, which are `eraft_` followed by 43 characters.
   if (typeof name === 'string' && /^(?!eraft_.{43})[a-z\d][\w.@-]{0,63}$/i.test(name)) return name;
   return throwBadRequest(
     'a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token',

@@ -42,7 +42,10 @@ export interface Vitals {
    * The number of elections in the last five minutes in the meta group, the Raft group that stores cluster metadata.
    */
   readonly elections: number;
-  /** True if the status field `problem` only reports the progress of an incoming snapshot. */
+  /**
+   * True if the node is receiving a snapshot and has no other problem. The `problem` field of its status then reports
+   * the snapshot's progress, not a fault.
+   */
   readonly receiving: boolean;
   /** The lagging followers in the groups that this node leads, worst first. At most 64 are listed. */
   readonly lags: readonly FollowerLag[];
