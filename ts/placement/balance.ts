@@ -1,6 +1,7 @@
 // The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas, or how many leaderships,
 // each node has. A "unit" is one replica or leadership, and a "move" gives one shard's unit to another node. A
-// `TargetPlacement` is the planned nodes and leader of one shard; only that plan is changed here.
+// `CandidateNode` is a node that the plan may use. A `TargetPlacement` is the planned nodes and leader of one shard;
+// only that plan is changed here.
 import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { MoveCandidates } from './move-candidates.js';
 import type { TargetPlacement } from './target-placement.js';
@@ -8,14 +9,21 @@ import type { TargetPlacement } from './target-placement.js';
 /** A resource that the planner spreads evenly over nodes: replicas or leaderships. */
 export interface BalancedResource {
   countOn(node: CandidateNode): number;
+  /** Returns the shards whose unit may be moved off this node. */
   candidatesOn(node: CandidateNode): MoveCandidates;
   canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
   move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
-  /** Starts a breadth-first search. Within one search, each destination node needs to be visited only once. */
+  /**
+   * Starts a breadth-first search for a chain of moves. Within one search, each destination node needs to be visited
+   * only once.
+   */
   startSearch(): MoveSearch;
 }
 
-/** Calls `visit` for the possible moves from a node, until it returns true. Returns whether it did. */
+/**
+ * Calls `visit` for each possible move from a node, and stops as soon as `visit` returns true. Returns whether it was
+ * stopped.
+ */
 export type MoveSearch = (from: CandidateNode, visit: MoveVisitor) => boolean;
 export type MoveVisitor = (target: TargetPlacement, to: CandidateNode) => boolean;
 
@@ -57,8 +65,8 @@ export function balance({ all: allNodes, healthy }: CandidateNodes, resource: Ba
 }
 
 /**
- * Balances `subset` toward its mean. Returns the overloaded nodes that cannot move anything to the other nodes. The
- * caller then balances the two parts separately.
+ * Balances `subset` toward its mean. Returns the overloaded nodes that cannot move anything to the rest of the subset.
+ * The caller then balances those nodes and the rest separately.
  */
 function balanceSubset(
   subset: readonly CandidateNode[],
@@ -74,8 +82,7 @@ function balanceSubset(
 
 /**
  * Moves units from nodes above `level` to nodes below it, until no node is below or no move is possible. The first pass
- * takes only from nodes above `level + 1`, so a node at `level + 1` keeps its extra unit if the others have enough
- * surplus.
+ * takes only from nodes above `level + 1`. The second pass, if a deficit remains, also takes from nodes at `level + 1`.
  *
  * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, together
  *   with all nodes that a chain from them can reach. The returned nodes are at or above `level`, and all others are at
@@ -101,7 +108,8 @@ function fillToLevel(
         const last = reached.at(-1) ?? node;
         const moveCount = Math.min(deficit, resource.countOn(node) - threshold, level - resource.countOn(last));
         if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, resource);
-        // After a move, later searches may visit these nodes again. Otherwise they are a dead end, and are excluded.
+        // If units were moved, later searches may visit the reached nodes again. If not, those nodes are a dead end,
+        // and are excluded.
         for (const reachedNode of reached) {
           hops[reachedNode.index] = moveCount > 0 ? undefined : null;
           if (moveCount <= 0) stuck.add(reachedNode);

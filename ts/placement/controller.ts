@@ -14,9 +14,11 @@ import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rule
 import type { SystemKeys } from './system-keys.js';
 
 export interface PlacementControllerDeps {
+  /** This node's cache of shard descriptors: each shard's key range, members and leader. */
   readonly shardMap: ShardMapCache;
+  /** Access to the cluster metadata that the meta group stores. */
   readonly systemKeys: SystemKeys;
-  /** The id of the meta group. */
+  /** The id of the meta group, the Raft group that stores cluster metadata. */
   readonly metaGroupId: number;
   /** Returns the configuration of the meta group. */
   readonly metaGroupConf: () => GroupConf;
@@ -73,8 +75,8 @@ export class PlacementController {
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
   #reconciledVersion = -1;
-  /** The last plan: its inputs as JSON (`state`), its time, and whether it needed no commands. */
-  #lastPlan = { state: '', at: Number.NEGATIVE_INFINITY, converged: false };
+  /** The last plan: its inputs as JSON, its time, and whether it needed no commands. */
+  #lastPlan = { inputs: '', at: Number.NEGATIVE_INFINITY, converged: false };
 
   constructor(deps: PlacementControllerDeps) {
     this.#deps = deps;
@@ -84,8 +86,9 @@ export class PlacementController {
   }
 
   /**
-   * The number of replicas for unpinned shards. If the first split was automatic, the default is at least the number of
-   * the meta group's voters, so that the split does not reduce redundancy.
+   * The number of replicas for unpinned shards, unless an operator has set it. Before the first split, all keys are on
+   * the meta group's voters. If that split was automatic, the default is therefore at least the number of those voters,
+   * so that the split does not reduce redundancy.
    */
   get replicationFactor(): number {
     const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'manual';
@@ -125,7 +128,7 @@ export class PlacementController {
     this.#deps.scheduleTick();
   }
 
-  /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo it. */
+  /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo its effect. */
   #cancelSuperseded(newer: PendingRequest, shard: number): void {
     const isSuperseded = ({ request }: PendingRequest): boolean =>
       'shard' in request && request.shard === shard && supersedes(newer.request, request);
@@ -135,7 +138,7 @@ export class PlacementController {
     for (const { done } of superseded) done(new EraftError('ERAFT_BAD_REQUEST', reason));
   }
 
-  /** Whether any request is pending. If so, `tick` should be called in every turn. */
+  /** Whether any request is pending. If so, `tick` should be called in every iteration of the event loop. */
   get hasPendingRequests(): boolean {
     return this.#pendingRequests.length > 0;
   }
@@ -157,9 +160,9 @@ export class PlacementController {
   }
 
   /**
-   * Runs a reconciliation, which advances the pending requests and sends commands for the difference between the actual
-   * and the planned placement. It does so periodically, and at once if a request is new or if the shard map has changed
-   * while one is pending.
+   * Starts a reconciliation if one is due. A reconciliation advances the pending requests, and sends commands for the
+   * difference between the actual and the planned placement. One is due periodically, and at once if a request is new
+   * or if the shard map has changed while a request is pending.
    */
   tick(now: number): void {
     if (!this.#deps.isLeader()) {
@@ -199,12 +202,12 @@ export class PlacementController {
       this.replicationFactor,
       this.#deps.nodes(),
     ]);
-    if (inputs === this.#lastPlan.state && (this.#lastPlan.converged || now - this.#lastPlan.at < RESEND_INTERVAL_MS))
+    if (inputs === this.#lastPlan.inputs && (this.#lastPlan.converged || now - this.#lastPlan.at < RESEND_INTERVAL_MS))
       return;
-    this.#lastPlan = { state: inputs, at: now, converged: false };
+    this.#lastPlan = { inputs, at: now, converged: false };
     const converged = this.#sendPlacementCommands(now);
     await this.#history.record(this.currentLayout.shards);
-    this.#lastPlan = { state: inputs, at: now, converged };
+    this.#lastPlan = { inputs, at: now, converged };
   }
 
   async #load(): Promise<void> {
@@ -221,6 +224,7 @@ export class PlacementController {
    */
   #restoreDescriptors(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
+      // With term and indexes at zero, any descriptor from a shard's leader takes precedence.
       const defaults = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
       this.#deps.shardMap.merge({
         group,
@@ -258,6 +262,7 @@ export class PlacementController {
    */
   async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
     const { request } = pending;
+    // A `shards` request fetches the current layout, or the earlier layout with the number `at`.
     if (request.type !== 'shards' || request.at === undefined) {
       if (!(await this.#advanceRequest(pending))) return null;
       // Record the layout first, so that the response carries its number.
@@ -288,6 +293,7 @@ export class PlacementController {
     if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
     if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
     await this.#overrides.clearShard(request.shard);
+    // Only `release` gets here. It removes the overrides, and learners show that a move is in progress.
     if (shard.learners.length > 0) this.#moves.cancel(request.shard); // Abort the move, whose target node may be dead.
     return true;
   }
@@ -364,12 +370,14 @@ export class PlacementController {
    */
   async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
     const { shardMap, metaGroupId, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
+    // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
     const splitOrigin = (from: number) =>
       autoSplit && {
         end: base64ToLatin1Key(autoSplit.end),
         origin: { from, by: autoSplit.by, limit: autoSplit.limit },
       };
     if (!this.#isSharded) {
+      // Splitting at the empty key gives all user keys to the first shard.
       sendCommand({ type: 'split', group: metaGroupId, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroupId) });
       return false;
     }

@@ -22,8 +22,12 @@ export class DescriptorDigest {
     return group % BUCKETS;
   }
 
-  /** Updates the sums with a descriptor. Returns whether its hash changed. */
+  /**
+   * Updates the sums with a descriptor. Returns whether its hash changed. The hash omits the size, which changes often,
+   * and covers the members through `confIndex`, the log index of their configuration.
+   */
   update({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
+    // `system` means that the group has only cluster metadata. The start key never changes.
     const text = JSON.stringify([group, end, system, term, leader, hasSteppedDown, confIndex]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);
     // Adding MODULUS keeps the difference positive.

@@ -10,8 +10,8 @@ const LAYOUTS_KEPT = 1_000;
 /** The maximum number of changed shards in one write. Further changes go into the next layout. */
 const SHARDS_PER_WRITE_MAX = 2_000;
 /**
- * The maximum number of obsolete versions that are deleted when a shard changes. A change adds only one, so they do not
- * accumulate.
+ * The maximum number of a shard's obsolete versions that are deleted when the shard changes. A change adds only one
+ * version, so obsolete ones do not accumulate.
  */
 const PRUNED_PER_CHANGE_MAX = 2;
 
@@ -26,8 +26,8 @@ interface ShardVersions {
  * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard; the API calls
  * it a `Configuration`.
  *
- * The history is stored in the cluster's metadata (system keys). Each layout has one marker key, and one further key
- * for each shard that changed in it.
+ * The history is stored in the cluster's metadata (system keys). Each layout has one empty key under `LAYOUT_PREFIX`
+ * that claims its number, and one key under `SHARD_PREFIX` for each shard that changed in it.
  */
 export class LayoutHistory {
   readonly #systemKeys: SystemKeys;
@@ -51,7 +51,7 @@ export class LayoutHistory {
 
   async load(): Promise<void> {
     this.#shards.clear();
-    const [lastKey] = (await this.#systemKeys.scan(LAYOUT_PREFIX, 1, true)).keys();
+    const [lastKey] = (await this.#systemKeys.scan(LAYOUT_PREFIX, /* limit */ 1, /* reverse */ true)).keys();
     this.#latestNumber = lastKey === undefined ? 0 : Number(lastKey.slice(LAYOUT_PREFIX.length));
     for (const [shard, layoutNumber, latestJson] of await this.#scanVersions()) {
       this.#shards.set(shard, { layoutNumbers: [...this.#layoutNumbersOf(shard), layoutNumber], latestJson });
@@ -86,7 +86,7 @@ export class LayoutHistory {
     const updated = new Map<number, ShardVersions>();
     for (const [shard, latestJson] of changed) {
       const layoutNumbers = [...this.#layoutNumbersOf(shard), newNumber];
-      // A version is obsolete if the next version already covers the oldest retained layout.
+      // A version is obsolete if the shard's next version was written in or before the oldest retained layout.
       const isObsolete = (_: number, i: number): boolean =>
         (layoutNumbers[i + 1] ?? newNumber + 1) <= newNumber - LAYOUTS_KEPT + 1;
       const obsolete = layoutNumbers.filter(isObsolete).slice(0, PRUNED_PER_CHANGE_MAX);
@@ -94,8 +94,8 @@ export class LayoutHistory {
       commands.push(...obsolete.map((old) => ({ delete: shardVersionKey(shard, old) })));
       updated.set(shard, { layoutNumbers: layoutNumbers.slice(obsolete.length), latestJson });
     }
-    if (!(await this.#systemKeys.write(commands, layoutKey))) {
-      await this.load(); // Another controller has written this layout number.
+    if (!(await this.#systemKeys.write(commands, /* ifAbsentKey */ layoutKey))) {
+      await this.load(); // The placement controller of another node has used this layout number.
       return;
     }
     this.#latestNumber = newNumber;

@@ -4,15 +4,18 @@ import type { ShardDescriptor } from '../proto/control-messages.js';
  * Merges two descriptors of the same shard, such as a cached one and a received one. A descriptor lists a shard's key
  * range, members, leader and size.
  *
- * The leader and members come from the descriptor with the higher term, and then the higher configuration index. The
- * size comes from the one with the higher log index. The smaller end key wins, because splits only shrink a range. The
- * merge is therefore commutative and idempotent, and nodes converge regardless of message order or duplicates.
+ * The leader and members come from the descriptor with the higher term or, in the same term, with the higher
+ * `confIndex` (the log index of the configuration). The size comes from the one with the higher `index`, at which the
+ * size was measured. The smaller end key wins, because splits only shrink a range. The merge is therefore commutative
+ * and idempotent, and nodes converge regardless of message order or duplicates.
  */
 export function mergeDescriptors(a: ShardDescriptor, b: ShardDescriptor): ShardDescriptor {
   // Compare terms first. A replica that installed a snapshot has a different index for the same configuration, so
   // configuration indexes are comparable only within one leader's term.
   const { nodes, learners, confIndex, term, leader, hasSteppedDown } = isNewer(b, a) ? b : a;
   const { index, bytes } = b.index > a.index ? b : a;
+  // Once set, these never change: `origin`, the split that created the shard, and `system`, which means that the group
+  // has only cluster metadata.
   const origin = a.origin ?? b.origin;
   return {
     ...{ group: a.group, start: a.start, end: minEndKey(a.end, b.end), system: a.system || b.system },

@@ -10,8 +10,8 @@ export class MoveCandidates implements Iterable<TargetPlacement> {
   #cursor = 0;
 
   /**
-   * Iterates backward over all shards, resuming where the previous iteration stopped. Shards that were just rejected
-   * are therefore tried last.
+   * Iterates backward over all shards, wrapping around and resuming where the previous iteration stopped. Shards that
+   * the planner has just tried without success therefore come last.
    */
   *[Symbol.iterator](): Generator<TargetPlacement> {
     for (let remaining = this.#targets.length; remaining > 0; remaining--) {

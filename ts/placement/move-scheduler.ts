@@ -42,6 +42,8 @@ export class MoveScheduler {
   ): ControlMessage[] {
     this.#removeFinished(nodes, shards);
     const planShards = shards.map(({ group, nodes: currentNodes, leader }) => {
+      // The planner must keep a `pinned` shard on those nodes. An active move counts as a pin, so that it is not
+      // redirected.
       const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
       return {
         group,
@@ -55,7 +57,8 @@ export class MoveScheduler {
     this.#startMoves(placements, nodes, shards, nowMs);
     const commands: ControlMessage[] = [];
     for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
-      // Learners without an active move are left over from an aborted move. Target the current nodes to remove them.
+      // Learners without an active move are left over from an aborted move. A `place` command for the current nodes
+      // removes them. The leader ignores the command if its configuration is no longer the one at `confIndex`.
       const to = this.#activeMoves.get(group)?.to ?? (learners.length > 0 ? currentNodes : undefined);
       if (to !== undefined) commands.push({ type: 'place', group, nodes: to, confIndex });
     }

@@ -10,8 +10,9 @@ const FENCE_KEYS_KEPT = 1_000;
 
 // SAFETY: a write from a deposed controller, or one that timed out, may still be in flight.
 // Claim:   such a write never overwrites a later override.
-// Why:     every write also creates the next numbered fence key, on the condition that the key is absent. Every load
-//          first does the same with an empty write. A delayed write then finds that its fence key exists, and fails.
+// Why:     every write also creates the next numbered fence key, on the condition that the key is absent. Before a
+//          controller loads the overrides, it claims the next fence key with an empty write. A delayed write then finds
+//          that its fence key exists, and fails.
 // Assumes: no write stays in flight while FENCE_KEYS_KEPT later writes complete.
 // Tested:  test/placement/overrides.test.ts
 /** Writes system keys so that a delayed write cannot overwrite a later one. */
@@ -30,7 +31,7 @@ class FencedWriter {
    * `needsReload` is set but reads still work.
    */
   async fenceEarlierWrites(): Promise<void> {
-    const [last = '0'] = (await this.#systemKeys.scan(FENCE_PREFIX, 1, true)).values();
+    const [last = '0'] = (await this.#systemKeys.scan(FENCE_PREFIX, /* limit */ 1, /* reverse */ true)).values();
     this.#fenceNumber = Number(last);
     this.needsReload = false;
     await this.write([]).catch(() => undefined);
@@ -49,7 +50,7 @@ class FencedWriter {
       { delete: FENCE_PREFIX + zeroPad(next - FENCE_KEYS_KEPT) },
     ];
     try {
-      if (!(await this.#systemKeys.write([...fenceCommands, ...commands], fenceKey)))
+      if (!(await this.#systemKeys.write([...fenceCommands, ...commands], /* ifAbsentKey */ fenceKey)))
         throw new EraftError(
           'ERAFT_UNAVAILABLE',
           'another node changed the shard placement concurrently. Retry the request',

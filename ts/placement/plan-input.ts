@@ -17,6 +17,7 @@ export interface PlanNode {
 }
 
 export interface PlanShard {
+  /** The id of the shard's Raft group. */
   readonly group: number;
   /** The nodes that currently have a replica. */
   readonly nodes: readonly number[];

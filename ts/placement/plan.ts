@@ -43,15 +43,15 @@ export function planPlacement(
     .sort((a, b) => a.group - b.group)
     .map((shard) => new TargetPlacement(shard, candidates, replicationFactor));
   for (const target of targets) target.chooseNodes(candidates);
-  // The first pass (`noExtraCopies`) allows only moves that copy no additional data.
-  balance(candidates, new ReplicaBalance(targets, candidates, true));
-  balance(candidates, new ReplicaBalance(targets, candidates, false));
+  // The first pass allows only moves that copy no more data than is already planned.
+  balance(candidates, new ReplicaBalance(targets, candidates, /* noExtraCopies */ true));
+  balance(candidates, new ReplicaBalance(targets, candidates, /* noExtraCopies */ false));
   for (const target of targets) target.chooseLeader();
   balance(candidates, new LeaderBalance(targets));
   return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
 }
 
-/** Orders the moves by priority, and then by fewest remaining replicas. */
+/** Orders the moves by priority (0 is the most urgent), and then by how few replicas the shard currently has. */
 function collectMoves(targets: readonly TargetPlacement[]): Plan['placements'] {
   const moving = targets
     .filter((target) => target.needsMove)

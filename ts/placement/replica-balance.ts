@@ -4,10 +4,12 @@ import { type MoveCandidates, MoveCandidatesByNode } from './move-candidates.js'
 import type { TargetPlacement } from './target-placement.js';
 
 /**
- * Replicas as a resource for `balance` (balance.ts). A replica may move to any healthy node on which its colocation
+ * Replicas as a resource for `balance` (balance.ts), which evens out the count on each node. A `TargetPlacement` has
+ * one shard's planned `nodes` and its `currentNodes`. A replica may move to any healthy node on which its colocation
  * penalty, the cost of sharing a machine or zone with the shard's other replicas, is no higher.
  */
 export class ReplicaBalance implements BalancedResource {
+  /** For each node, the shards whose planned replica may be moved off it. */
   readonly #candidates = new MoveCandidatesByNode();
   /** Healthy nodes only. */
   readonly #nodesByZone = new Map<number, CandidateNode[]>();
@@ -24,6 +26,7 @@ export class ReplicaBalance implements BalancedResource {
       if (zone === undefined) this.#nodesByZone.set(node.zone, [node]);
       else zone.push(node);
     }
+    // `nodes` is the same array as `currentNodes` until the plan changes the shard.
     const movable = noExtraCopies ? targets.filter((target) => target.nodes !== target.currentNodes) : targets;
     // The shards that are added last are moved first. Leader replicas are added in the first pass, because moving one
     // also requires a leadership transfer.
@@ -53,9 +56,14 @@ export class ReplicaBalance implements BalancedResource {
 
   canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
     if (this.#noExtraCopies && target.currentNodes.includes(from) && !target.currentNodes.includes(to)) return false;
+    // The last argument excludes the moving replica itself from the penalty.
     return colocationPenalty(to, target.nodes, from) <= colocationPenalty(from, target.nodes, from);
   }
 
+  /**
+   * Returns a function that calls `visit` for each possible replica move off the node `from`. The function stops and
+   * returns true as soon as `visit` returns true, which means that a destination was found.
+   */
   startSearch(): MoveSearch {
     const unvisited = [...this.#nodesByZone.values()];
     return (from, visit) => {
@@ -72,13 +80,14 @@ export class ReplicaBalance implements BalancedResource {
   }
 
   /**
-   * Visits the nodes in `unvisited` that can receive this replica, and removes them from that list. A zone that has too
-   * many replicas of the shard is skipped as a whole. With as many zones as replicas, that skips all zones but one.
+   * Visits the nodes in `unvisited` (one list per zone) that can receive this replica, and removes them from the list.
+   * Returns true as soon as `visit` does.
    */
   #visitZones(unvisited: CandidateNode[][], target: TargetPlacement, from: CandidateNode, visit: MoveVisitor): boolean {
     const currentPenalty = colocationPenalty(from, target.nodes, from);
     for (let i = unvisited.length - 1; i >= 0; i--) {
       const zoneNodes = unvisited[i] ?? [];
+      // Each replica in a zone adds at least 1 to the penalty of all its nodes, so the whole zone can be skipped.
       if (countInZone(zoneNodes[0]?.zone, target.nodes, from) > currentPenalty) continue;
       const ineligible: CandidateNode[] = [];
       for (const to of zoneNodes) {

@@ -13,7 +13,8 @@ export const FIRST_SHARD = 2;
 /**
  * A node's cache of shard descriptors, each of which lists a shard's key range, members and leader. Shard leaders
  * broadcast changed descriptors, and nodes repair missed updates by comparing digests (anti-entropy). Keys are latin1
- * strings, and an end key of '' means unbounded.
+ * strings, and an end key of '' means unbounded. A descriptor's `system` flag means that the group has only cluster
+ * metadata.
  *
  * Splits only shrink key ranges, so a shard ends where the next one starts, even if its cached end is stale. Each split
  * adds a group, so the number of known groups serves as the version of the `ShardMap` that clients receive.
@@ -37,7 +38,8 @@ export class ShardMapCache {
   }
 
   /**
-   * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that is unreachable.
+   * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that node is
+   * unreachable.
    */
   rawDescriptor(group: number): ShardDescriptor | undefined {
     return this.#descriptors.get(group);
@@ -70,6 +72,7 @@ export class ShardMapCache {
     const previous = this.#descriptors.get(received.group);
     const descriptor = previous === undefined ? received : mergeDescriptors(previous, received);
     this.#descriptors.set(received.group, descriptor);
+    // The digest does not cover the shard's size.
     const changed = this.digest.update(descriptor) || previous?.bytes !== descriptor.bytes;
     if (changed) this.#updateLocalView(descriptor);
     return changed;
@@ -103,6 +106,7 @@ export class ShardMapCache {
       if (descriptor.leader === leader && !descriptor.hasSteppedDown) this.#updateLocalView(descriptor);
   }
 
+  /** The routing table for clients: each shard's start key and group. */
   get map(): ShardMap {
     this.#map ??= this.#buildMap();
     return this.#map;
@@ -133,7 +137,9 @@ export class ShardMapCache {
     if (descriptor === undefined || neighbor === 0) return false;
     if (descriptor.system) return true; // The meta group has handed all user keys to the first shard.
     if (descriptor.end === '') return false; // The shard still extends to the end of the key space.
+    // Check whether the shard now ends earlier than in the sender's map.
     const isShorter = neighbor === group || descriptor.end < (this.#localView.get(neighbor)?.start ?? '');
+    // Report the split only once this node knows the new shard, and so can give the sender a better map.
     return isShorter && this.shardOf(descriptor.end)?.group !== group;
   }
 

@@ -15,14 +15,20 @@ const LOAD_SPLITS_PER_NODE_MAX = 4;
 export interface SplitContext {
   readonly shards: readonly ShardDescriptor[];
   readonly nodes: readonly PlanNode[];
-  /** The members of the meta group, which are all nodes of the cluster. */
+  /**
+   * The members of the meta group, the Raft group that includes all nodes and that holds all keys until the first
+   * split.
+   */
   readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
   readonly replicationFactor: number;
   readonly limits: SplitLimits;
   readonly overrides: PlacementOverrides;
 }
 
-/** Returns the reason why the shard must not be split automatically, or '' if it may be. */
+/**
+ * Returns the reason why the shard must not be split automatically, or '' if it may be. The request names the kind of
+ * limit that was exceeded (`by`, 'size' or 'load'), that limit's value, and the shard's range at the time.
+ */
 export function checkAutoSplit(
   { by, limit, start, end }: AutoSplitRequest,
   shard: ShardDescriptor,
@@ -36,6 +42,7 @@ export function checkAutoSplit(
     undefined
   )
     return 'the shard has a placement override that a new shard would not inherit. Release the shard, or split it manually';
+  // The first split gives each shard three replicas by default, so with fewer voters it would also use learner nodes.
   if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
     return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
   if (by === 'size') return '';
@@ -44,6 +51,7 @@ export function checkAutoSplit(
   ).length;
   if (healthyNodeCount <= context.replicationFactor)
     return 'every node would still have a replica of both halves. Add nodes';
+  // `origin` is the split that created a shard.
   const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;
   return loadSplitCount < LOAD_SPLITS_PER_NODE_MAX * healthyNodeCount
     ? ''

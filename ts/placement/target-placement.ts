@@ -18,7 +18,9 @@ export class TargetPlacement {
   readonly shard: PlanShard;
   /** The nodes that have a replica now and are not leaving the cluster. */
   readonly currentNodes: readonly CandidateNode[];
-  /** The nodes that must have a replica: the usable nodes of the shard's pin, or else its preferred leader. */
+  /**
+   * The nodes that must have a replica: the usable nodes to which the shard is pinned, or else its preferred leader.
+   */
   readonly pinned: readonly CandidateNode[];
   /** The target number of replicas. */
   readonly replicaCount: number;
@@ -46,11 +48,15 @@ export class TargetPlacement {
     for (const node of this.#nodes) node.replicaCount += 1;
   }
 
+  /** The planned nodes. This is the same array as `currentNodes` until the plan changes the shard. */
   get nodes(): readonly CandidateNode[] {
     return this.#nodes;
   }
 
-  /** The planned leader. Null if the shard has no leader that could transfer leadership, or no eligible node. */
+  /**
+   * The planned leader. Null if no node is eligible, or if the shard currently has no leader, since a transfer needs
+   * one.
+   */
   get leader(): CandidateNode | null {
     return this.#leader;
   }
@@ -95,8 +101,8 @@ export class TargetPlacement {
   }
 
   /**
-   * Returns the unpinned nodes in order of preference for removal: by highest colocation penalty, then unhealthy nodes,
-   * then non-leaders, then by highest replica count.
+   * Returns the nodes that are not required, in order of preference for removal: by highest colocation penalty, then
+   * unhealthy nodes, then non-leaders, then by highest replica count.
    */
   #removalCandidates(): readonly CandidateNode[] {
     const nodes = this.#nodes;
@@ -105,6 +111,7 @@ export class TargetPlacement {
       .filter((node) => !this.pinned.includes(node))
       .sort(
         (a, b) =>
+          // The last argument excludes the node itself from its penalty.
           colocationPenalty(b, nodes, b) - colocationPenalty(a, nodes, a) ||
           Number(a.isHealthy) - Number(b.isHealthy) ||
           leaderRank(a) - leaderRank(b) ||
@@ -150,8 +157,8 @@ export class TargetPlacement {
   }
 
   /**
-   * The urgency of the move. 0: replicas are missing or must be removed. 1: replicas are poorly spread or violate a
-   * pin. 2: the move only improves balance.
+   * The urgency of the move, highest first. 0: replicas are missing, or are on nodes that are leaving the cluster. 1:
+   * replicas are poorly spread or violate a pin. 2: any other move, such as one for balance.
    */
   get movePriority(): 0 | 1 | 2 {
     if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return 0;
