@@ -1,27 +1,27 @@
 import type { Clock } from '../base/clock.js';
 
 /**
- * Each wait between turns updates a score, and the event loop polls only while the score is above `SCORE_MAX / 2`. A
- * wait shorter than `pollMsMax` adds 1, and a longer one subtracts `MISS_PENALTY`. Polling thus continues while four
- * out of five waits are short.
+ * Each wait between turns (see `BusyPoller`) updates a score, and the event loop polls only while the score is above
+ * `SCORE_MAX / 2`. A wait shorter than `pollMsMax` adds 1. A longer one is a *miss*, and subtracts `MISS_PENALTY`.
+ * Polling thus continues while four out of five waits are short.
  */
 const SCORE_MAX = 16;
 const MISS_PENALTY = 4;
 /** Yielding normally takes a microsecond. If it takes this long, another thread has used the CPU. */
 const PREEMPTED_MS = 0.05;
 /**
- * Polling stops for the current wait after this many preemptions. A few are normal, because the threads that a turn has
- * woken may need this CPU briefly.
+ * Polling stops for the current wait after this many yields that took longer than `PREEMPTED_MS`. A few are normal,
+ * because the threads that a turn has woken may need this CPU briefly.
  */
 const PREEMPTIONS_MAX = 3;
 /**
- * If yielding takes this long, a CPU-bound thread is running. Sleeping is then faster, because the OS favours waking
- * threads.
+ * If yielding takes this long, a CPU-bound thread is running. Sleeping is then faster than polling, because the OS
+ * gives priority to a thread that has just woken up.
  */
 const TIME_SLICE_MS = 1;
 /**
- * The range for the number of waits that skip polling after a yield longer than `TIME_SLICE_MS`. The number doubles
- * after each such yield, and decays while polling succeeds.
+ * After a yield longer than `TIME_SLICE_MS`, polling is skipped for a number of waits, within these bounds. The number
+ * doubles after each such yield, and is multiplied by `BACKOFF_DECAY` for each wait that polls.
  */
 const BACKOFF_WAITS_MIN = 8;
 const BACKOFF_WAITS_MAX = 4_096;
@@ -51,8 +51,8 @@ export class BusyPoller {
   polledMs = 0;
   readonly #options: BusyPollerOptions;
   /**
-   * How reliably recent waits ended in time: one score for client requests, and one for responses of the disk or a
-   * peer.
+   * How reliably recent waits ended within `pollMsMax`: one score for waits for a client request, and one for waits for
+   * a response of the disk or a peer.
    */
   readonly #scores = { request: 0, response: 0 };
   #awaited: 'request' | 'response' | null = null;
@@ -83,8 +83,8 @@ export class BusyPoller {
 
   /**
    * Called when a turn is requested.
-   * @param isTick - True if a tick caused the turn. That counts as a miss, so an idle node sleeps however often it
-   *   ticks.
+   * @param isTick - True if the Raft tick timer caused the turn. That counts as a miss, so an idle node sleeps however
+   *   often it ticks.
    */
   endWait(isTick = false): void {
     if (this.#awaited === null) return;
@@ -96,6 +96,9 @@ export class BusyPoller {
     this.#preemptionsLeft = 0;
   }
 
+  /**
+   * Yields once, and schedules itself for the next event-loop iteration. That pending callback keeps the loop awake.
+   */
   readonly #poll = (): void => {
     const { clock, pollMsMax, yieldCpu } = this.#options;
     const before = clock.now();

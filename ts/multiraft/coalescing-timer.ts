@@ -16,8 +16,8 @@ export class CoalescingTimer {
   }
 
   /**
-   * Schedules `callback` to run `ms` after the first pending callback was scheduled. It runs once, even if scheduled
-   * repeatedly.
+   * Schedules `callback` to run when the timer fires. If the timer is not running, starts it with a delay of `ms`;
+   * otherwise `ms` is ignored. A callback runs once, even if it was scheduled repeatedly.
    */
   schedule(callback: () => void, ms: number): void {
     this.#callbacks.add(callback);

@@ -19,7 +19,8 @@ import type { SnapshotFiles } from './snapshot/files.js';
  * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
  * errors.
  *
- * `Waiter` is the service's handle for a proposed batch. It is passed back in the `ReplicaListener` callbacks.
+ * `Waiter` is the service's type for a request that waits for the result of a proposal. `MultiRaft` treats it as
+ * opaque, and passes it back in the `ReplicaListener` callbacks.
  */
 export interface MultiRaftService<Waiter> {
   /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
@@ -30,18 +31,22 @@ export interface MultiRaftService<Waiter> {
   beforeTurn(): void;
   /**
    * Called after entries were applied, so that the service can send responses. Returns true if it submitted work to the
-   * storage engine.
+   * storage engine, in which case the turn processes its replicas once more.
    */
   afterApply(): boolean;
   /** Called when the role, term or leader of a replica has changed. */
   onRoleChange(replica: Replica<Waiter>): void;
   onTick(now: number): void;
   /**
-   * Called with a peer's frame that belongs to the service, such as a request forwarded to the leader. `head` is the
-   * encoded message, and `tail` is the payload that follows it.
+   * Called with a network message from a peer that is meant for the service, such as a request forwarded to the leader.
+   * `kind` is the message type (`PEER_FRAME`), `head` is the encoded message, and `tail` is the payload that follows
+   * it.
    */
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
-  /** Called with a client frame that a joining node has sent to the peer port. */
+  /**
+   * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol, and `request`
+   * is the means to respond.
+   */
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
@@ -59,18 +64,20 @@ export interface MultiRaftOptions {
   /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
   readonly metaGroupId: number;
   readonly storage: Storage;
+  /** Returns access to a group's snapshot files. `tags` matches asynchronous storage responses to their requests. */
   readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
-  /** If absent, the event loop sleeps between turns. */
+  /** Keeps the event loop spinning briefly between turns, to cut latency. If absent, the event loop sleeps. */
   readonly busyPoller?: BusyPoller | undefined;
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: NodeLimits;
   readonly times: RaftTimeouts;
+  /** The address at which this node serves clients. */
   readonly clientAddress: string;
   /** The labels of this node, such as its zone. */
   readonly labels: Labels;
-  /** The version of this software, and the feature levels that it supports. */
+  /** The version of this software, and the feature levels (versions of replicated behaviour) that it supports. */
   readonly build: Build;
 }

@@ -3,7 +3,7 @@ import type { Logger } from '../base/logger.js';
 import type { Health } from '../raft/messages.js';
 import type { Replica } from './replica.js';
 
-/** How long a replica keeps a lower election priority after its disk was full or stalled. */
+/** How long a replica stays `degraded` after its disk was full or stalled. A degraded replica campaigns later. */
 const DEGRADED_MS = 600_000;
 
 export interface DiskHealthOptions {
@@ -18,8 +18,8 @@ const WARNINGS: Readonly<Record<'full' | 'stalled', string>> = {
 };
 
 /**
- * Returns whether the disk is full or stalled. An idle group keeps ticking in these states instead of quiescing,
- * because recovery is detected only by ticks and reported to the leader only in heartbeat responses.
+ * Returns whether the disk is full or stalled. An idle group normally stops ticking, but must not do so in these
+ * states: recovery is detected only by ticks, and reported to the leader only in heartbeat responses.
  */
 export function isUnhealthy(health: Health): health is 'full' | 'stalled' {
   return health === 'full' || health === 'stalled';
@@ -36,6 +36,7 @@ export class DiskHealthLog {
     this.#logger = logger;
   }
 
+  /** @param pendingMs - How long the replica's oldest WAL write has been waiting for the disk. */
   onUnhealthy(groupId: number, health: 'full' | 'stalled', pendingMs: number): void {
     const alreadyLogged = [...this.#unhealthyGroups.values()].includes(health);
     this.#unhealthyGroups.set(groupId, health);
@@ -68,9 +69,11 @@ export class DiskHealthMonitor<Waiter> {
     return isUnhealthy(this.#health);
   }
 
-  /** Called whenever the storage engine is polled, because a full disk affects the very next write. */
+  /**
+   * Called whenever the storage engine is polled, so that a full disk is reported without waiting for the next tick.
+   */
   onProgress(diskFull: boolean): void {
-    if (diskFull && !this.isUnhealthy) this.update(this.#options.clock.now(), true);
+    if (diskFull && !this.isUnhealthy) this.update(this.#options.clock.now(), /* diskFull */ true);
   }
 
   /**
@@ -90,9 +93,11 @@ export class DiskHealthMonitor<Waiter> {
   }
 
   /**
-   * The disk counts as stalled if a write has been pending for longer than an election timeout. On a full disk, writes
-   * are expected to wait, so it counts as stalled only if a committed entry is not durable here and thus cannot be
-   * applied. Otherwise this replica can still serve reads, and may be the last one that can.
+   * The disk counts as stalled if a write has been pending for longer than an election timeout.
+   *
+   * On a full disk, writes are expected to wait, and the replica may be the last one that can serve reads. A full disk
+   * therefore counts as stalled only if reads are blocked too: a committed entry is not durable here, so it cannot be
+   * applied.
    */
   #currentHealth(now: number, diskFull: boolean): Health {
     const { raft } = this.#replica;

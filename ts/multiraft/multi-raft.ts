@@ -49,9 +49,11 @@ export type { PeerInfo } from './peers/peer-table.js';
 
 /** `Waiter` is the service's type for a request that waits for the result of a proposal. */
 export class MultiRaft<Waiter> {
+  /** Matches the responses of asynchronous storage requests to their callbacks. */
   readonly tags = new RequestTags();
   readonly storageResponses: StorageResponses;
   readonly bufferPool = new BufferPool();
+  /** The fatal error that stopped this node, or null. */
   failure: EraftError | null = null;
   readonly #options: MultiRaftOptions;
   readonly #admission: Admission;
@@ -89,7 +91,8 @@ export class MultiRaft<Waiter> {
         onMembershipStateChange: () => this.#onMembershipStateChange(),
         onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
         term: () => this.metaReplica.raft.term,
-        // Only a leader sends its log to peers, so only a leader enforces a feature level that is not committed yet.
+        // The feature level is the version of replicated behaviour that a peer must support. Only a leader sends its
+        // log to peers, so only a leader enforces a level that is not committed yet.
         level: () => (this.metaReplica.raft.role === 'leader' ? this.metaReplica.level : this.membership.conf.level),
         knownMembers: () => this.metaReplica.knownMembers,
         isLeader: () => this.metaReplica.raft.role === 'leader',
@@ -102,6 +105,7 @@ export class MultiRaft<Waiter> {
       tags: this.tags,
       outbox: this.#outbox,
       bufferPool: this.bufferPool,
+      // The highest feature level that a peer supports, or zero if it is disconnected.
       levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
       schedule: (replica) => this.#scheduler.schedule(replica),
       enqueue: (replica) => this.#scheduler.enqueue(replica),
@@ -169,6 +173,7 @@ export class MultiRaft<Waiter> {
     return [...this.#scheduler.all];
   }
 
+  /** This node's cache of each shard's key range, members and leader. */
   get shardMap(): ShardMapCache {
     return this.#scheduler.shardMap;
   }
@@ -183,12 +188,14 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
   }
 
+  /** The numbers of entries that all replicas have committed and applied since the process started. */
   get entryCounts(): EntryCounts {
     return this.#scheduler.entryCounts;
   }
 
   /**
    * A note for the node's status: the `problem` if there is one, or else the progress of an incoming shard snapshot.
+   * Empty if there is neither.
    */
   get statusNote(): string {
     return (
@@ -211,11 +218,15 @@ export class MultiRaft<Waiter> {
     return this.#admission.membership;
   }
 
-  /** This node's membership state, according to its own information. */
+  /**
+   * This node's membership state for the operator. Unlike `membership.state`, it is also 'removed' if most peers refuse
+   * this node as a non-member.
+   */
   get membershipState(): MembershipState {
     return this.#admission.membershipState;
   }
 
+  /** Returns how long a disconnected peer has been unreachable, and whether it was ever connected. */
   disconnectedFor(node: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
     return this.#admission.peerTable.disconnectedFor(node);
   }
@@ -246,6 +257,7 @@ export class MultiRaft<Waiter> {
     return this.#admission.warning || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
   }
 
+  /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
   get isRepairingLog(): boolean {
     return this.#admission.repair.phase !== 'intact';
   }
@@ -259,6 +271,7 @@ export class MultiRaft<Waiter> {
     return this.#options.times.electionTimeoutMs;
   }
 
+  /** The storage engine's progress counters, as of the start of the last turn. */
   get progress(): StorageProgress {
     return this.#progress;
   }
@@ -367,17 +380,23 @@ export class MultiRaft<Waiter> {
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     const { phase } = this.#admission.repair;
+    // In its last phase, log repair also waits until shard replicas that the damage may have erased are durably barred
+    // from being created again. `tombstoneLostReplicas` starts that, and returns true once it is done.
     const canFinishRepair =
       this.metaReplica.isPersisted && (phase !== 'persisting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
     if (this.#admission.advanceRepair(this.metaReplica.raft, canFinishRepair))
       this.#scheduler.schedule(this.#metaReplica);
     for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);
-    // a request may be waiting for the updated shard map
+    // If the shard map has changed, run another turn, because a request may be waiting for the change.
     if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn();
     this.#flush();
   }
 
-  /** @param submittedWork - True if the service has just submitted something to the storage engine. */
+  /**
+   * Returns whether a replica of this turn must be processed again.
+   * @param submittedWork - True if the service has just submitted something to the storage engine. That needs another
+   *   pass to flush it, unless every replica is blocked by a full WAL queue.
+   */
   #hasMoreWork(submittedWork: boolean): boolean {
     for (const replica of this.#scheduler.scheduled)
       if (replica.hasReady || (submittedWork && !replica.isBlocked)) return true;
@@ -390,6 +409,7 @@ export class MultiRaft<Waiter> {
    */
   #flush(): void {
     const sentControlMessages = this.#scheduler.controlMessages.flush();
+    // These two `flush` calls only queue frames on the network, and return whether there were any.
     if (this.#outbox.flush() || sentControlMessages || this.#needsNetworkFlush) this.#options.network.flush();
     this.#needsNetworkFlush = false;
     this.#options.storage.log.startWrite();
@@ -398,8 +418,9 @@ export class MultiRaft<Waiter> {
 
   #tick(now: number, afterPause: boolean): void {
     if (this.#stopped) return;
-    this.#options.busyPoller?.endWait(true);
+    this.#options.busyPoller?.endWait(/* isTick */ true);
     try {
+      // Release proposals that wait for the WAL write in flight, so that a stalled disk delays them by at most a tick.
       this.#context.groupCommit.reset();
       this.#admission.retryAdmission();
       this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
@@ -414,6 +435,7 @@ export class MultiRaft<Waiter> {
     const { mayCampaign, isParticipating } = this.#admission;
     for (const replica of this.#scheduler.all) {
       replica.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
+      // The Raft role is unchanged, but the service must notice that this node can no longer act on it.
       if (!isParticipating) this.#service?.onRoleChange(replica);
       this.#scheduler.schedule(replica);
     }

@@ -4,19 +4,23 @@ import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
 /**
  * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
- * A frame is one message from a client, which may carry many commands. Sizes are in bytes.
+ * A frame is one network message, and a client's frame may carry many commands. Sizes are in bytes.
  */
 export interface NodeLimits {
   /** The total size of the write frames that were proposed here and have no response yet. Default: 64 MiB. */
   readonly proposalBytesMax: number;
   /** The number of write frames that were proposed here and have no response yet. Default: 65,536. */
   readonly proposalFramesMax: number;
-  /** The number of read and scan frames that wait for a ReadIndex round, for apply or for the disk. Default: 65,536. */
+  /**
+   * The number of read and scan frames that are waiting for a leadership check (ReadIndex), for entries to be applied,
+   * or for the disk. Default: 65,536.
+   */
   readonly readFramesMax: number;
   /** The total size of the waiting read and scan frames. Default: 64 MiB. */
   readonly readBytesMax: number;
   /**
-   * Watches and locks that wait for a change. A watch counts once for each local shard that it covers. Default: 65,536.
+   * The number of watches and lock requests that wait for a key to change. A watch counts once for each local shard
+   * that it covers. Default: 65,536.
    */
   readonly watchersMax: number;
   /** The number of request frames that wait for a leader to be known. Default: 16,384. */
@@ -36,9 +40,10 @@ export interface NodeLimits {
   /** The size of the entries that are proposed but not committed. Default: 64 MiB. */
   readonly uncommittedBytesMax: number;
   /**
-   * The size above which the log is compacted even if a lagging member still needs the entries. That member then
-   * receives a snapshot, and during the transfer the log may grow to between two and eight times this size. -1 keeps
-   * the log for all members, however large it grows. Must be at least four WAL segments. Default: 512 MiB.
+   * The total size of the node's Raft logs above which they are compacted even if a lagging member still needs the
+   * entries. That member then receives a snapshot. During the transfer, the limit is relaxed by a factor of two to
+   * eight. -1 keeps the log for all members, however large it grows. Must be at least four times `segmentBytes`, the
+   * size of a WAL file. Default: 512 MiB.
    */
   readonly maxLogBytes: number;
   /** Like `maxLogBytes`, but counted in entries. -1 means no limit. Default: -1. */
@@ -49,8 +54,9 @@ export interface NodeLimits {
    */
   readonly trailingLogBytes: number;
   /**
-   * The rate at which a lagging follower may close its gap to the end of the log, so that catching up does not slow
-   * down clients. Does not apply while the follower is needed for a quorum. Default: 8 MiB per second.
+   * The rate at which a lagging follower is sent old entries, on top of the rate at which the log grows, so that
+   * catching up does not slow down clients. Does not apply while the follower is needed for a quorum. Default: 8 MiB
+   * per second.
    */
   readonly catchUpBytesPerSecondMax: number;
   /** The rate at which snapshots are sent, in total to all followers. Default: 32 MiB per second. */
@@ -58,8 +64,8 @@ export interface NodeLimits {
   /** The number of snapshots that are sent concurrently. Default: 2. */
   readonly snapshotStreamsMax: number;
   /**
-   * Entries are applied in bulk once this many bytes are waiting, or after `applyIdleMs`. Default: 4 MiB, or 256 KiB
-   * for a `shared` store.
+   * Committed entries are applied to RocksDB in bulk, once this many bytes are waiting or after `applyIdleMs`. Default:
+   * 4 MiB, or 256 KiB if several processes share the data directory (the `shared` option).
    */
   readonly applyLagBytesMax: number;
   /** The longest time that an entry waits to be applied in bulk. Default: 50 ms. */
@@ -71,7 +77,10 @@ export interface NodeLimits {
   readonly followerDelayMs: number;
   /** How long a node may be unreachable before its shards are moved to other nodes. Default: 600,000 ms. */
   readonly replaceAfterMs: number;
-  /** How long a shard's load must exceed the limit before the shard is split. Default: 60,000 ms. */
+  /**
+   * How long a shard's request rate must exceed the cluster's split limit (`SplitLimits.load`) before the shard is
+   * split. Default: 60,000 ms.
+   */
   readonly splitAfterMs: number;
 }
 
@@ -109,7 +118,10 @@ export interface RaftTimeouts {
 
 export const DEFAULT_RAFT_TIMEOUTS: RaftTimeouts = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
 
-/** Ticks are shorter than heartbeats, so that replicas rarely time out in the same tick. */
+/**
+ * A tick is shorter than the heartbeat interval. That gives randomized election timeouts more distinct values, so that
+ * replicas rarely time out in the same tick.
+ */
 export const TICKS_PER_HEARTBEAT = 2;
 
 /** Limits that are not listed here have a minimum of 1. */
@@ -132,6 +144,7 @@ export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): vo
     limits.appendBytesMax + LIMITS.entryBytesMax + RECORD_HEADER_BYTES + 64 * KiB <= LIMITS.peerFrameBytesMax,
     `appendBytesMax is ${limits.appendBytesMax}, but together with one more entry it must fit a peer frame of ${LIMITS.peerFrameBytesMax} bytes`,
   );
+  // A heartbeat interval of 2 ms gives the shortest possible tick, 1 ms.
   const { electionTimeoutMs, heartbeatIntervalMs } = times;
   assertSetting(heartbeatIntervalMs >= 2, `heartbeatIntervalMs is ${heartbeatIntervalMs}, but must be at least 2`);
   assertSetting(
@@ -140,11 +153,11 @@ export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): vo
   );
 }
 
-/** Half a segment must hold the largest record, plus framing overhead. */
+/** The minimum size of a WAL segment file. Half a segment must hold the largest log entry, plus 64 KiB for headers. */
 export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
 /**
- * The WAL is deleted in whole segments, and two more are preallocated. With a limit of at least this many segments,
- * disk usage stays within twice the limit.
+ * The minimum of `maxLogBytes`, in segments. Disk usage exceeds `maxLogBytes`, because the WAL is deleted only in whole
+ * segments and two spare segments are preallocated. This minimum keeps the usage within twice `maxLogBytes`.
  */
 const LOG_SEGMENTS_MIN = 4;
 

@@ -3,8 +3,9 @@ import type { SnapshotPosition } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
 
 /**
- * Returns the state with which a replica's Raft core starts, from its recovered log and state machine.
- * @param confs - The configurations in the log, with their indexes.
+ * Returns the state with which a replica's Raft core starts.
+ * @param recovery - The state that was read from disk at startup. Its `sizes` are the byte sizes of the log entries.
+ * @param confs - The membership configurations in the log, with their indexes.
  */
 export function initialRaftState(recovery: GroupRecovery, confs: InitialState['confs']): InitialState {
   return {
@@ -24,13 +25,14 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
 //          Matching).
 // Tested:  test/kv/snapshots.test.ts
 /**
- * Raises the recovered commit index to that of the latest snapshot, so that this replica can send the snapshot as
- * leader. Otherwise a group could deadlock: a follower that is needed for a quorum waits for a snapshot, and no newer
- * snapshot can be created without a quorum.
+ * Raises the recovered commit index to that of the latest snapshot. A leader can send only a snapshot whose index it
+ * knows to be committed. Without this step a group could deadlock: a follower waits for that snapshot, while the commit
+ * index cannot advance until that follower completes the quorum.
  * @param snapshot - The latest local snapshot, or null if there is none.
  */
 export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
+  // Check that the log's entry at the snapshot's index has the snapshot's term.
   const termRun = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
   return termRun?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }

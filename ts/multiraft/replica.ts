@@ -38,7 +38,10 @@ import type { SharedResources } from './shared-resources.js';
 import type { SnapshotFiles, SnapshotInfo } from './snapshot/files.js';
 import { SnapshotManager } from './snapshot/manager.js';
 
-/** Callbacks from a replica to the service that uses it. They must not throw. */
+/**
+ * Callbacks from a replica to the service that uses it. They must not throw. See `Replica` below for the terms *turn*,
+ * *record*, *meta group*, *quiescent* and `Waiter`.
+ */
 export interface ReplicaListener<Waiter> {
   /**
    * The command batches in `record` are now log entry (index, term). The entry may commit under this leader or a later
@@ -47,7 +50,7 @@ export interface ReplicaListener<Waiter> {
   onProposed(index: number, term: number, record: PendingRecord<Waiter>): void;
   /** The batches in `record` were rejected and will never be in any log. */
   onNotProposed(record: PendingRecord<Waiter>, reason: 'not-leader' | 'uncommitted-limit'): void;
-  /** The read identified by `context` may be served once `index` is applied. */
+  /** The linearizable read identified by `context` may be served once `index` is applied. */
   onReadIndex(context: number, index: number): void;
   onReadAborted(context: number): void;
   /** Returns whether a client waits for the results of the entries in (from, to]. */
@@ -62,6 +65,7 @@ export interface ReplicaListener<Waiter> {
 
 /** The node-wide dependencies that each replica receives. */
 export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
+  /** Routes the storage engine's asynchronous responses to their callbacks. */
   readonly tags: RequestTags;
   readonly outbox: Outbox;
   readonly bufferPool: BufferPool;
@@ -72,26 +76,31 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   readonly levelMaxOf: (node: number) => number;
   /** Adds the replica to the next turn, and requests that turn. */
   readonly schedule: (replica: Replica<Waiter>) => void;
-  /** Adds the replica to the current or next turn, without requesting one. */
+  /** Adds the replica to the current or next turn, for callers that know that a turn will run anyway. */
   readonly enqueue: (replica: Replica<Waiter>) => void;
   /** Like `schedule`, but a quiescent replica stays quiescent. */
   readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
   /** Must be called after a frame was queued outside a turn. */
   readonly requestNetworkFlush: () => void;
+  /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
 }
 
 /** The initial state of a replica, and the hooks that persist its membership. */
 export interface ReplicaInit {
   readonly groupId: number;
+  /** The log and Raft state that were read from disk. */
   readonly recovery: GroupRecovery;
   readonly membership: GroupMembers;
   /**
-   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different
-   * data directory id.
+   * Called when a configuration commits. It lists the random id of each member's data directory, and `corrected` names
+   * the members for which this node had recorded a different id.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
-  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
+  /**
+   * Returns the encoded membership to save when installing a snapshot whose membership is `conf`. The two differ if
+   * this node knows details about the members that the snapshot lacks.
+   */
   readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
   /** Called when the result of `confForSnapshot` is durable, as the configuration at `index`. */
   readonly onSnapshotConfSaved: (index: number, conf: Uint8Array) => void;
@@ -124,13 +133,14 @@ export class Replica<Waiter> implements AppendSource {
   readonly applier: Applier;
   readonly proposals: Proposals<Waiter>;
   readonly pendingWrites = new PendingWrites();
+  /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
   readonly splits = new SplitTracker();
   /** The queue of requested membership changes. */
   readonly changes = new MembershipChanges();
   /**
    * If set, it is called in each turn with the applied index, and the replica applies entries as soon as they commit.
-   * The leader then also sends entries to all followers at once, rather than to a quorum first, because the other
-   * replicas have observers too.
+   * It is set on all replicas of a group. A leader with an observer therefore sends entries to all followers at once,
+   * rather than to a quorum first.
    */
   appliedObserver: ((applied: number) => void) | null = null;
   readonly #context: NodeContext<Waiter>;
@@ -151,6 +161,7 @@ export class Replica<Waiter> implements AppendSource {
   #listener: ReplicaListener<Waiter> | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
+  /** The number of `pauseProposing` calls that are still in effect. */
   #pauseCount = 0;
   #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
   #lastRoleState = { role: '', term: 0, leader: 0 };
@@ -214,10 +225,14 @@ export class Replica<Waiter> implements AppendSource {
       inflightBytesMax: limits.inflightBytesMax,
       appendBytesMax: limits.appendBytesMax,
       uncommittedBytesMax: limits.uncommittedBytesMax,
+      // The leader retains the log for a member that lags by at most this much. A negative `maxLogBytes` is unlimited.
       catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       laggingGroupCount: laggingFollowers.laggingGroupCount,
+      // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
+      // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
+      // campaign.
       needsInitialState: this.groupId !== metaGroupId,
       noopEntryBytes: recordBytes(this.#membership.noopPayload.length),
     };
@@ -400,7 +415,7 @@ export class Replica<Waiter> implements AppendSource {
     this.#context.enqueue(this);
   }
 
-  /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
+  /** Starts a leadership transfer. Returns false if `transferee` cannot take over now. */
   transferLeadership(transferee: ReplicaId): boolean {
     if (this.raft.canTransferLeadershipTo(transferee)) this.#listener?.beforeLeadershipTransfer();
     return this.raft.transferLeadershipTo(transferee);
@@ -418,7 +433,7 @@ export class Replica<Waiter> implements AppendSource {
   ): string {
     const blocker = this.#leaderEntries.splitBlocker();
     if (blocker !== '' || this.#blockedReady !== null) return blocker || 'the WAL write queue is full';
-    this.processReady(); // the no-op entry must come first
+    this.processReady(); // appends a new leader's no-op entry, which must precede the split
     const refusal = this.#leaderEntries.proposeSplit(key, childGroupId, origin);
     if (refusal === '') this.schedule();
     return refusal;
@@ -448,6 +463,7 @@ export class Replica<Waiter> implements AppendSource {
     return message;
   }
 
+  /** Returns whether the log matches the entry before the append. A committed entry matches even if it is compacted. */
   #hasPrevEntry({ index, logTerm }: Append): boolean {
     return index <= this.raft.commit || this.raft.termAt(index) === logTerm;
   }
@@ -458,12 +474,15 @@ export class Replica<Waiter> implements AppendSource {
     this.#snapshots?.sender.onDisconnected(nodeId);
   }
 
-  /** Called when a node has lost entries that it had acknowledged, so that the leader resets its progress. */
+  /** Called when a node has lost entries that it had acknowledged. A leader then resets that follower's progress. */
   onPeerLostLog(nodeId: number): void {
-    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId, true);
+    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId, /* lostLog */ true);
   }
 
-  /** Returns the ids of the members on a node. Falls back to the node id, which is the id of an initial member. */
+  /**
+   * Returns the replica ids of the members on a node. If none is known, returns the node id, because a founding member
+   * of a group has its node id as its replica id.
+   */
   #replicasOn(nodeId: number): readonly ReplicaId[] {
     const { members } = this.knownMembers;
     const found = members.filter((replicaId) => nodeOf(replicaId) === nodeId);
@@ -499,7 +518,7 @@ export class Replica<Waiter> implements AppendSource {
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull);
     if (isAdmitted) this.raft.tick(afterPause);
     this.changes.tick();
-    this.#compactor.maybeCompact(now, progress, false);
+    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false);
   }
 
   // ---- Proposing, handling `Ready` and applying
@@ -507,7 +526,7 @@ export class Replica<Waiter> implements AppendSource {
   /** Proposes the accumulated commands, and then the next configuration change, if any. */
   propose(): void {
     if (this.#blockedReady !== null) return;
-    // The no-op entry must come first.
+    // A new leader's no-op entry must precede the commands. `processReady` creates its record.
     if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
     if (this.shouldDelayProposals) return;
     if (!this.proposals.isEmpty) this.#context.groupCommit.add(this);
@@ -529,18 +548,18 @@ export class Replica<Waiter> implements AppendSource {
   // would only queue at each disk, whereas the accumulated commands share one entry, one message and one write.
   // Claim:   commands wait only until the earlier entry is durable here or on a quorum, whichever is first. They wait
   //          at most one tick for entries of other groups.
-  // Why:     both events request a turn (storage progress, or a peer's frame), and each turn checks this condition
-  //          again, so adding commands need not request one. If neither event occurs, nothing could commit anyway. A
-  //          replica that has lost leadership rejects the commands as not proposed.
+  // Why:     a completed local write and a follower's acknowledgement each request a turn, and each turn checks this
+  //          condition again. If neither occurs, nothing could commit anyway. A replica that has lost leadership
+  //          rejects the commands as not proposed.
   // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
   //          delayed.
   // Tested:  test/multiraft/group-commit.test.ts
   get shouldDelayProposals(): boolean {
     const { role, transferee } = this.raft;
-    // A leadership transfer completes only when the transferee has every entry, so do not delay them.
+    // A leadership transfer completes only when the transferee has every entry, so do not delay commands during one.
     if (role !== 'leader' || transferee !== 0) return false;
     if (this.#pauseCount > 0) return true;
-    if (this.applier.isBehind) return true; // a turn is requested when the applier catches up
+    if (this.applier.isBehind) return true; // execution of earlier entries lags; its progress requests a turn
     return (
       (this.#context.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
     );
@@ -581,6 +600,7 @@ export class Replica<Waiter> implements AppendSource {
     }
     this.#blockedReady = null;
     const { outbox, clock } = this.#context;
+    // Heartbeats that carry only a new commit index are held back briefly, in case an append can carry it instead.
     outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
     const messages = ready.sendWhenDurable;
     const { persist } = ready;
@@ -602,6 +622,7 @@ export class Replica<Waiter> implements AppendSource {
       this.applier.requestApply();
       this.#commitPiggyback.flushSoon();
     }
+    // Make the configurations that have now committed current.
     this.#confEntries.adoptUpTo(ready.applyUpTo);
     for (const read of ready.reads) this.#listener?.onReadIndex(read.context, read.index);
     for (const context of ready.readsLost) this.#listener?.onReadAborted(context);
@@ -704,8 +725,8 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /**
-   * Creates a snapshot and requests compaction of the log, except for the newest entries.
-   * @throws EraftError (as a rejection) if the snapshot cannot be created.
+   * Creates a snapshot and requests compaction of the log, except for the newest entries. Rejects with an `EraftError`
+   * if the snapshot cannot be created.
    */
   compact(): Promise<SnapshotInfo> {
     return new Promise((resolve, reject) => {
@@ -725,6 +746,6 @@ export class Replica<Waiter> implements AppendSource {
    * which may be long after the last write.
    */
   compactQuiescentLog(now: number, progress: StorageProgress): void {
-    this.#compactor.maybeCompact(now, progress, true);
+    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ true);
   }
 }

@@ -1,8 +1,8 @@
 import { NumberMap } from '../base/number-map.js';
 
 /**
- * Handles a response of the storage engine. `status` is zero on success, and otherwise the wire number of an error
- * code. The payload `bytes[start, end)` is valid only during the call.
+ * Handles a response of the storage engine. `status` is zero on success, and otherwise a numeric error code. The
+ * payload `bytes[start, end)`, which after an error is its message, is valid only during the call.
  */
 export type ResponseHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
 

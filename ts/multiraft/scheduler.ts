@@ -14,6 +14,7 @@ import { Quiescence } from './shards/quiescence.js';
 /** The number of quiescent replicas whose log is checked for compaction in one tick. */
 const COMPACTION_CHECKS_PER_TICK = 16;
 
+/** The type parameter `Waiter` is only passed through to `Replica`. */
 export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
   /** This node's replica of the meta group, the Raft group of which every node is a member. */
   readonly metaReplica: Replica<Waiter>;
@@ -28,9 +29,10 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
 
 /**
  * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of the `MultiRaft` event loop.
- * Also owns the components that work across groups. These stop the ticks of idle (*quiescent*) groups, create and
- * destroy replicas, and keep the *shard map* current, which is this node's cache of each shard's key range, members and
- * leader.
+ *
+ * Also owns the components that work across groups. `quiescence` stops the ticks of idle (*quiescent*) groups, and
+ * `lifecycle` creates and destroys replicas. `descriptorBroadcast` and `antiEntropy` maintain the *shard map*, this
+ * node's cache of each shard's key range, members and leader.
  */
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
@@ -47,11 +49,15 @@ export class Scheduler<Waiter> {
   readonly #replicas = new Map<number, Replica<Waiter>>();
   /** Replicas with a WAL write or an apply in progress. */
   readonly #awaitingStorage = new Set<Replica<Waiter>>();
-  /** Replicas whose commands are delayed by group commit. */
+  /**
+   * Replicas whose proposals wait for the WAL write in flight, so that all groups can share the next one (group
+   * commit).
+   */
   readonly #awaitingGroupCommit = new Set<Replica<Waiter>>();
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
   #compactionQueue: Replica<Waiter>[] = [];
   #removedEntryCounts: EntryCounts = { committed: 0, applied: 0 };
+  /** The storage engine's count of applied splits, as of the last `onProgress`. */
   #splitCount = 0;
   #service: MultiRaftService<Waiter> | null = null;
 
@@ -63,6 +69,7 @@ export class Scheduler<Waiter> {
     this.controlMessages = new ControlMessageSender(network, clock);
     const isConnected = (nodeId: number): boolean => network.connected(nodeId);
     this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
+    // `unquiesce` also registers a new replica as active.
     this.quiescence.unquiesce(metaReplica);
     this.placementCommands = new PlacementCommandHandler(
       metaReplica.groupId,
@@ -131,7 +138,9 @@ export class Scheduler<Waiter> {
     this.#options.requestTurn();
   }
 
-  /** Adds the replica to the current or next turn, without requesting one. A quiescent leader becomes active again. */
+  /**
+   * Adds the replica to the current or next turn, without requesting a turn. A quiescent leader becomes active again.
+   */
   enqueue(replica: Replica<Waiter>): void {
     this.scheduled.add(replica);
     this.quiescence.onWork(replica);
@@ -160,7 +169,9 @@ export class Scheduler<Waiter> {
     this.#options.requestTurn();
   }
 
-  /** Passes the storage engine's progress to this turn's replicas, after adding those whose writes have completed. */
+  /**
+   * Schedules the replicas whose storage operations have completed, and passes `progress` to all scheduled replicas.
+   */
   onProgress(progress: StorageProgress): void {
     for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
     for (const replica of this.scheduled) replica.onProgress(progress);
@@ -199,7 +210,8 @@ export class Scheduler<Waiter> {
 
   /**
    * Ticks the active replicas and runs the periodic cross-group tasks.
-   * @param isAdmitted - False if this node is not admitted to the cluster. Its Raft cores then do not tick.
+   * @param afterPause - True if the process was just paused, so that the silence of peers proves nothing.
+   * @param isAdmitted - False if the cluster has not accepted this node as a member. Its Raft cores then do not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
     const { activeReplicas } = this.quiescence;
@@ -217,8 +229,9 @@ export class Scheduler<Waiter> {
   }
 
   /**
-   * See `MultiRaft.compact`. If one shard fails, the others are still compacted and the first error is thrown at the
-   * end.
+   * Creates a snapshot of each replica and compacts its log. Returns the meta group's snapshot, with `bytes` set to the
+   * total size of all snapshots. If one shard fails, the others are still compacted and the first error is thrown at
+   * the end.
    */
   async compact(): ReturnType<Replica<Waiter>['compact']> {
     const metaSnapshot = await this.#options.metaReplica.compact();
@@ -229,6 +242,7 @@ export class Scheduler<Waiter> {
       try {
         bytes += (await replica.compact()).bytes;
       } catch (error) {
+        // Ignore the error if the replica was removed in the meantime.
         if (this.find(replica.groupId) === replica) failure ??= error;
       }
     }
@@ -261,6 +275,8 @@ export class Scheduler<Waiter> {
     this.#replicas.set(replica.groupId, replica);
     this.quiescence.unquiesce(replica);
     if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
+    // If a split created this group, its parent makes no membership change until the group has committed an entry.
+    // `conf.parent` is zero otherwise, which matches no replica.
     const initialConfIndex = replica.confIndex;
     const replicas = this.#replicas;
     const child = {

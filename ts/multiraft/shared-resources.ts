@@ -8,16 +8,24 @@ import { SnapshotTraffic } from './snapshot/traffic.js';
 
 /** Timers, counters and limits that all replicas of a node share, because they use the same disk and network. */
 export interface SharedResources {
-  /** Triggers the deferred write of committed entries to the store. */
+  /**
+   * Triggers the deferred write of committed entries to RocksDB. Like the other timers, it runs the callbacks of all
+   * replicas together, so that they share disk writes and network messages.
+   */
   readonly applyTimer: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
   readonly commitNoticeTimer: CoalescingTimer;
   /** Sends entries to the followers that were not needed for a quorum, whose appends are delayed to batch them. */
   readonly deferredFollowerTimer: CoalescingTimer;
+  /** Holds back proposals while a WAL write is in flight, so that all Raft groups share the next write. */
   readonly groupCommit: GroupCommit;
+  /** Counts the groups in which each peer lags, which share that peer's catch-up rate limit. */
   readonly laggingFollowers: LaggingFollowers;
+  /** The combined size of all Raft logs on this node, to which the log size limits apply. */
   readonly logUsage: LogUsage;
+  /** The counters and the rate limit for snapshot transfers. */
   readonly snapshotTraffic: SnapshotTraffic;
+  /** Logs each change of disk health once, however many replicas detect it. */
   readonly diskHealthLog: DiskHealthLog;
 }
 

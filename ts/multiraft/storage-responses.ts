@@ -2,8 +2,9 @@ import type { Storage } from '../storage/index.js';
 import type { RequestTags } from './request-tags.js';
 
 const INITIAL_BYTES = 256 * 1024;
+/** A buffer that has grown beyond this size is released after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
-const PREFIX_BYTES = 16; // u32 length, u32 tag, u32 status, u32 zero
+const PREFIX_BYTES = 16; // little-endian u32s: payload length, tag, status (zero on success), padding
 
 /**
  * Collects responses from the storage engine's background threads. Each response carries the numeric tag of its
@@ -19,10 +20,13 @@ export class StorageResponses {
     this.#tags = tags;
   }
 
-  /** Dispatches all pending responses. The storage returns a negative size if the next one does not fit the buffer. */
+  /**
+   * Dispatches all pending responses. `takeResponses` returns the number of bytes that it wrote, or -n if the next
+   * response needs a buffer of n bytes.
+   */
   drain(): void {
     for (;;) {
-      const written = this.#storage.takeResponses(this.#buffer, 0);
+      const written = this.#storage.takeResponses(this.#buffer, /* outStart */ 0);
       if (written === 0) break;
       if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
       else this.#dispatch(written);
@@ -40,6 +44,7 @@ export class StorageResponses {
       const status = view.getUint32(offset + 8, true);
       const start = offset + PREFIX_BYTES;
       this.#tags.release(tag)?.(status, buffer, start, start + length);
+      // Payloads are padded to a multiple of 8 bytes.
       offset = start + Math.ceil(length / 8) * 8;
     }
   }

@@ -1,11 +1,11 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-// SAFETY: a process pause is not evidence of a peer's failure (safety rule 8).
+// SAFETY: a process pause is not evidence of a peer's failure (safety rule 8 in docs/design-safety.md).
 // Claim:   messages that arrived during a pause are processed before any timeout can act on a peer's silence.
 // Why:     each timer callback causes one tick, however many were missed. After a pause, the tick is deferred by two
 //          event-loop iterations, in which the sockets are polled and their messages are processed. The tick is also
-//          flagged as `afterPause`. The Raft core then neither campaigns nor runs check-quorum, and no write is
-//          considered stalled, because its completion may not have been processed yet.
+//          flagged as `afterPause`. On such a tick, the Raft core neither campaigns nor runs check-quorum. Nor is a
+//          slow disk write reported as stalled, because it may have completed during the pause.
 // Tested:  test/multiraft/ticker.test.ts, test/kv/faults.test.ts
 /** The node's tick timer, with pause detection. */
 export class Ticker {
@@ -51,7 +51,10 @@ export class Ticker {
     const lateMs = now - this.#lastFiredAt - this.#tickMs;
     this.#lastFiredAt = now;
     this.#scheduleNext();
-    if (lateMs <= this.#pauseThresholdMs) this.#tick(now, false);
-    else this.#clock.endOfTurn(() => this.#clock.endOfTurn(() => this.#running && this.#tick(this.#clock.now(), true)));
+    if (lateMs <= this.#pauseThresholdMs) this.#tick(now, /* afterPause */ false);
+    else
+      this.#clock.endOfTurn(() =>
+        this.#clock.endOfTurn(() => this.#running && this.#tick(this.#clock.now(), /* afterPause */ true)),
+      );
   }
 }

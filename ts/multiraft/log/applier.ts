@@ -8,20 +8,21 @@ const EXECUTION_LAG_MAX = 4;
 
 /**
  * Decides when a replica's committed entries reach the state machine. That takes two steps: *executing* an entry
- * computes its results in memory, and *applying* writes the executed entries to RocksDB as one *apply batch*. The
- * storage engine performs each step either synchronously or on its background apply thread.
+ * computes its results in memory, and *applying* writes the executed entries to the store (RocksDB) as one *apply
+ * batch*. The storage engine performs each step either synchronously or on its background apply thread.
  *
  * Execution is cheap, so it happens at once if a client waits for the results. Applying is most of the cost of a write,
  * and large batches halve that cost, so it is deferred. If no client waits, as on a follower, execution is deferred
  * too.
  *
- * The Raft core enforces safety rule 4 (applied ≤ min(commit, local durable index)): `target` never exceeds what a
- * `Ready` has allowed.
+ * Only committed and locally durable entries may be applied (safety rule 4, docs/design-safety.md). The Raft core
+ * enforces that: `target` never exceeds what a `Ready` has allowed.
  */
 export class Applier {
   readonly #stateMachine: StateMachine;
   readonly #groupId: number;
   readonly #limits: NodeLimits;
+  /** Requests another processing pass of the replica, which calls `run`. */
   readonly #schedule: () => void;
   readonly #pendingBatches: number[] = []; // the last index of each unfinished apply batch
   #targetIndex: number;
@@ -29,9 +30,11 @@ export class Applier {
   #submittedForApply: number; // the last index submitted to be applied
   #applied: number;
   #awaitedResultIndex = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
-  #lastApplyCount = -1; // the store's write count at the last poll
+  #lastApplyCount = -1; // the number of writes to the store, over all groups, at the last poll
   #unappliedBytes = 0;
+  /** True if the next apply must not be deferred any longer: the timer has fired, or `requestApply` was called. */
   #applyDue = false;
+  /** True after `requestApply`. The storage engine then starts the write at once, not together with other groups. */
   #isUrgent = false;
   #paused = false;
   readonly #timer: CoalescingTimer;
@@ -87,8 +90,8 @@ export class Applier {
   }
 
   /**
-   * True if execution lags so much that new commands should be delayed. Delayed commands are packed into fewer entries.
-   * That bounds the backlog, because the work that one entry may cause is limited.
+   * True if execution lags so much that new commands should be delayed. Delayed commands share entries, and each entry
+   * has a fixed limit on the work that it may cause. Fewer entries therefore mean a bounded backlog.
    */
   get isBehind(): boolean {
     if (this.#awaitedResultIndex === 0) return false;
@@ -149,6 +152,7 @@ export class Applier {
     const due = this.#applyDue || this.#unappliedBytes >= this.#limits.applyLagBytesMax;
     if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(needsResults);
     if (needsResults) {
+      // `execute` returns false if it has queued the work for the apply thread.
       if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
       this.#submittedForExecution = this.#targetIndex;
     }
@@ -180,11 +184,11 @@ export class Applier {
     return this.#awaitedResultIndex !== 0 || (this.#pendingBatches.length > 0 && applyCount !== this.#lastApplyCount);
   }
 
-  /** Reads the applied index from the storage engine. Returns whether it has advanced. */
+  /** Reads the executed and applied indexes from the storage engine. Returns whether the applied index has advanced. */
   pollProgress(applyCount: number): boolean {
     if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#groupId))
       this.#awaitedResultIndex = 0;
-    // The index that the storage reports may already belong to the snapshot being installed.
+    // While paused, the storage engine may already report the index of the snapshot that is being installed.
     if (this.#paused && this.#pendingBatches.length === 0) return false;
     if (applyCount === this.#lastApplyCount) return false;
     this.#lastApplyCount = applyCount;

@@ -8,6 +8,7 @@ const FLUSH_INTERVAL_MS = 1_000;
 /** Checking on every tick would cost too much on a node with a thousand active groups. */
 const CHECK_INTERVAL_MS = 250;
 
+/** `logBytes` is the size of the WAL on disk, and `flushCount` is the number of RocksDB flushes so far. */
 type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
 
 export interface LogCompactorOptions {
@@ -15,12 +16,13 @@ export interface LogCompactorOptions {
   readonly storage: Storage;
   readonly logger: Logger;
   readonly limits: NodeLimits;
+  /** The combined log size of all replicas on this node, to which the log limits apply. */
   readonly logUsage: LogUsage;
 }
 
 /**
  * Compacts the log of one replica as far as the retention policy (retention.ts) allows. An entry can be discarded only
- * after the store (RocksDB) has flushed its effects to disk.
+ * after the store (RocksDB) has flushed its effects to disk. `Waiter` is only passed on to `Replica`.
  */
 export class LogCompactor<Waiter> {
   readonly #replica: Replica<Waiter>;
@@ -63,6 +65,7 @@ export class LogCompactor<Waiter> {
     if (isQuiescent && !this.#needsCheck(disk)) return;
     this.#lastCheckAt = now;
     this.#lastFlushCount = disk.flushCount;
+    // The storage engine compacts in the background. Report its progress on earlier requests to the Raft core.
     const compacted = Math.min(storage.log.compactedIndex(groupId), applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
@@ -78,7 +81,7 @@ export class LogCompactor<Waiter> {
       logLimitFactor: diskFull ? 1 : logLimitFactor,
       isRequested,
     });
-    // Each call wakes a thread, so a quiescent replica makes it only if the target has advanced.
+    // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
     if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget))
       storage.log.compact(groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);

@@ -22,8 +22,8 @@ export class GroupCommit {
   }
 
   /**
-   * Called at the start of each turn. The batch ends as soon as one group's entry is durable or committed, so a group
-   * with a slow quorum cannot delay the others.
+   * Called at the start of each turn. Ends the batch if any group's entry is durable or committed, so that a group with
+   * a slow quorum cannot delay the others.
    */
   update(): void {
     if (this.#members.length === 0) return;
@@ -35,7 +35,9 @@ export class GroupCommit {
     this.#members.push(member);
   }
 
-  /** Called on each tick, so that a stalled disk does not delay groups that can commit without it. */
+  /**
+   * Ends the batch. Called on each Raft tick, so that a stalled disk does not delay groups that can commit without it.
+   */
   reset(): void {
     this.#members = [];
     this.#isInFlight = false;

@@ -17,8 +17,9 @@ import { type BufferPool, Slab, type StagingArea } from './staging.js';
 const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
 /**
- * The largest allowed gap between the revisions of consecutive entries. Restoring a cluster skips 2^32 revisions, and a
- * cross-shard transaction raises each shard's revision above those of the others.
+ * The largest allowed gap between the revisions (command sequence numbers) of consecutive entries. Gaps have two
+ * causes: restoring a cluster from a backup skips 2^32 revisions, and a cross-shard transaction raises each shard's
+ * revision above those of the others.
  */
 export const REVISIONS_SKIPPED_MAX = 2 ** 33;
 /**
@@ -38,9 +39,11 @@ export interface LogEnd {
  * verify each one, and extracts the indexes, terms and sizes that the Raft core needs.
  */
 export class InboundAppends {
+  /** The buffer that holds the records received in this turn. */
   readonly slab: Slab;
   readonly #log: LogStore;
   readonly #stagingArea: StagingArea;
+  /** Describes this version of eraft, to detect configurations that need a newer one. */
   readonly #build: BuildInfo;
   /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
   #recordInfo = EMPTY;
@@ -53,12 +56,11 @@ export class InboundAppends {
   }
 
   /**
-   * Returns the message to pass to the Raft core, with its entries filled in.
+   * Returns the message to pass to the Raft core. Fills in `entries`, which is the same array as the message's entries.
    *
    * @param tail - The frame's payload. This message's records are its bytes `[start, end)`.
    * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
-   * @param hasPrevEntry - True if the local log has the entry that precedes the records. That entry's time and revision
-   *   then cannot exceed those of `logEnd`.
+   * @param hasPrevEntry - True if the local log has the entry that precedes the records.
    * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
    */
   accept(
@@ -83,6 +85,8 @@ export class InboundAppends {
     );
     if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index, logTerm } = message;
+    // The preceding record's time and revision are known only if it ends the log or arrived in this turn. The lookup
+    // uses only index and term.
     const prevRecord =
       index === logEnd.index && logTerm === logEnd.term
         ? logEnd
@@ -93,6 +97,7 @@ export class InboundAppends {
       time: prevRecord?.time ?? 0,
       nextRevision: prevRecord?.nextRevision ?? 0,
     };
+    // If the preceding record is earlier in the local log, its time and revision are at most those of the log's end.
     let upperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : lowerBound;
     let position = offset;
     for (let i = 0; i < count; i++) {

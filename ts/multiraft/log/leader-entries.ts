@@ -56,7 +56,7 @@ export class LeaderEntries {
     );
   }
 
-  /** Proposes the next configuration, if one is needed. Only one can be uncommitted at a time. */
+  /** Proposes the next membership configuration, if one is needed. Only one can be uncommitted at a time. */
   proposeConf(): void {
     const { raft, proposals } = this.#replica;
     const next = this.#confEntries.nextProposal(raft, this.#mayReconfigure());
@@ -73,7 +73,10 @@ export class LeaderEntries {
     return this.#mayReconfigure() ? this.#confEntries.splitBlocker(this.#replica.raft) : 'another split is in progress';
   }
 
-  /** Returns an empty string if the split was appended to the log, or otherwise the reason why it has to wait. */
+  /**
+   * Proposes a split at `key`. `origin` describes the cause of the split.
+   * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
+   */
   proposeSplit(key: Uint8Array, childGroupId: number, origin: ShardOrigin): string {
     const { raft, proposals, splits } = this.#replica;
     const conf = encodeGroupConf(childConf(this.#membership.conf, this.#replica.groupId, origin));
@@ -86,7 +89,8 @@ export class LeaderEntries {
   }
 
   /**
-   * Returns whether no split is in progress. A leader knows all splits in its log only after applying its no-op entry.
+   * Returns whether no split is in progress, so that a configuration change or another split may start. Returns false
+   * until the no-op entry is applied, because the log may still hold an unapplied split from an earlier term.
    */
   #mayReconfigure(): boolean {
     const { applier, splits } = this.#replica;

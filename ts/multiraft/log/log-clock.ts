@@ -10,6 +10,7 @@ export const LOG_TIME_STEP_MS_MAX = 60_000;
  */
 export class LogClock {
   readonly #clock: Clock;
+  /** The reading of `clock` up to which elapsed time has been added to log time. */
   #countedUntil: number;
 
   constructor(clock: Clock) {

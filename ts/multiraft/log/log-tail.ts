@@ -20,8 +20,10 @@ export class LogTail {
   readonly #groupId: number;
   readonly #clock: LogClock;
   #end: LogEnd;
+  /** Set by `raiseRevision` until the next record is sealed. Zero otherwise. */
   #revisionFloor = 0;
 
+  /** @param term - The term of the last entry in the log that was recovered from disk. */
   constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
     this.#log = log;
     this.#groupId = group;
@@ -53,7 +55,10 @@ export class LogTail {
     this.#revisionFloor = Math.max(this.#revisionFloor, revision);
   }
 
-  /** Writes the record's header and stages the record. It becomes the end of the log, because a leader only appends. */
+  /**
+   * Completes a record that this leader has created: writes its header and checksum, and keeps it in `stagingArea` for
+   * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log.
+   */
   seal(entry: Entry, kind: number, { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>): void {
     const { index, term } = entry;
     const time = this.#clock.next(this.#end.time);
@@ -74,6 +79,7 @@ export class LogTail {
       commandCount,
     );
     const nextRevision = firstRevision + commandCount;
+    // `from` is the replica that sent the record. Zero means that it was created here.
     this.stagingArea.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
     this.#end = { index, term, time, nextRevision };
   }
@@ -85,7 +91,10 @@ export class LogTail {
     return staged;
   }
 
-  /** Makes this record the end of the log. Returns its payload if it is a configuration, and null otherwise. */
+  /**
+   * Called when a record was submitted to the WAL, and makes it the end of the log. Returns its payload if it is a
+   * membership configuration, and null otherwise.
+   */
   onAppended({ entry, kind, time, nextRevision, slab, start, end }: StagedRecord): Uint8Array | null {
     const { index, term } = entry;
     this.#end = { index, term, time, nextRevision };

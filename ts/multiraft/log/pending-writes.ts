@@ -6,15 +6,15 @@ export interface PendingWrite {
   /** The sequence number that the WAL assigned to the write. */
   readonly walSeq: number;
   /**
-   * Identifies the write to the Raft core. Null if this item writes nothing, and its messages only wait for earlier
-   * writes.
+   * Identifies the write to the Raft core. Null for a message-only item, which writes nothing and waits for the earlier
+   * writes. Its `walSeq` is then that of the last write.
    */
   readonly persist: PersistMarker | null;
   readonly messages: readonly Message[];
   readonly submittedAt: number;
 }
 
-/** At this queue length, items that only carry messages are dropped. This bounds memory while the disk is stalled. */
+/** At this queue length, new message-only items are dropped. This bounds memory while the disk is stalled. */
 const QUEUE_LENGTH_MAX = 4_096;
 
 /** A replica's WAL writes that are not durable yet, in submission order. */
@@ -25,7 +25,7 @@ export class PendingWrites {
     return this.#queue.length === 0;
   }
 
-  /** True if no write is outstanding. Messages may still be queued. */
+  /** True if no write is outstanding. Message-only items may still be queued. */
   get allDurable(): boolean {
     return this.#queue.every(({ persist }) => persist === null);
   }

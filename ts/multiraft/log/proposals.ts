@@ -6,8 +6,9 @@ import { type BufferPool, recordBytes, Slab } from './staging.js';
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
 /**
- * A record (an encoded log entry) under construction, at `[start, end)` of `slab`. It has space for the header,
- * followed by client batches. Each batch of commands has one waiter, the caller's handle for its result.
+ * A record (an encoded log entry) under construction, at `[start, end)` of the growable buffer `slab`. It has space for
+ * the header, followed by batches. A batch is the commands of one client request, and has one *waiter*: the object
+ * through which the caller later delivers the batch's results.
  */
 export interface PendingRecord<Waiter> {
   readonly slab: Slab;
@@ -26,7 +27,9 @@ export interface PendingRecord<Waiter> {
  * ```
  */
 export class Proposals<Waiter> {
+  /** Holds the records that `internalRecord` returned in this turn (iteration of the event loop). */
   readonly #internalSlab: Slab;
+  /** Holds the records that are being accumulated. */
   #activeSlab: Slab;
   #drainedSlab: Slab; // holds the records that `drain` returned in this turn
   #records: PendingRecord<Waiter>[] = [];
@@ -46,7 +49,7 @@ export class Proposals<Waiter> {
     return this.#activeSlab.used;
   }
 
-  /** Adds the verified batch `bytes[start, end)`. */
+  /** Adds the batch `bytes[start, end)`, which the caller must have validated. */
   add(bytes: Uint8Array, start: number, end: number, commandCount: number, waiter: Waiter): void {
     const length = end - start;
     const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
@@ -94,7 +97,7 @@ export class Proposals<Waiter> {
     return records;
   }
 
-  /** Removes and returns the accumulated records, which will never be proposed. */
+  /** Removes and returns the accumulated records, for a caller that will fail them instead of proposing them. */
   abandon(): PendingRecord<Waiter>[] {
     const records = this.#records;
     this.#records = [];

@@ -7,20 +7,25 @@ export class LogUsage {
   groupCount = 0;
   bytes = 0;
   entries = 0;
-  /** Kept per node, because one flush of the store covers all groups. */
+  /** The time at which a replica last asked the store (RocksDB) to flush. One flush covers all groups. */
   lastFlushRequestAt = Number.NEGATIVE_INFINITY;
 }
 
 /** The inputs of the log retention policy for one replica. */
 export interface RetentionInput {
+  /**
+   * `compactionLimit` is the highest index that can be discarded without making a follower need a snapshot.
+   * `suffixStart(bytes)` is the lowest index after which the entries total at most `bytes`.
+   */
   readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
+  /** A negative maximum means no limit. `trailingLogBytes` is the amount of log that a forced compaction keeps. */
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushedIndex: number;
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
   readonly retainAfterIndex: number;
-  /** The factor by which the log may exceed its limits for those followers. */
+  /** The factor by which the log may exceed `maxLogBytes` and `maxLogEntries` in order to honour `retainAfterIndex`. */
   readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
   readonly isRequested: boolean;
@@ -31,12 +36,12 @@ export interface RetentionInput {
  *
  * SAFETY: compaction is irreversible.
  * Claim:   a replica can always rebuild its state from its own disk, and every follower can still catch up.
- * Why:     the result never exceeds the store's flushed index (safety rule 5), and later entries are replayed from the
- *          log. Entries that a member still needs are discarded only on request or if the log exceeds its limit. That
- *          member then receives a snapshot at or after the compacted index. The entries after a snapshot in transfer
- *          are kept until its follower has caught up, as long as the log stays within `logLimitFactor` times the limit.
- *          Beyond that, the follower starts over with a newer snapshot.
- * Assumes: the Raft core's compactable index is correct. The storage engine also refuses to pass the flushed index.
+ * Why:     the result never exceeds the store's flushed index (safety rule 5, docs/design-safety.md), and later entries
+ *          are replayed from the log. Entries that a member still needs are discarded only on request or if the log
+ *          exceeds its limit. That member then receives a snapshot at or after the compacted index. The entries after a
+ *          snapshot in transfer are kept until its follower has caught up, as long as the log stays within
+ *          `logLimitFactor` times the limit. Beyond that, the follower starts over with a newer snapshot.
+ * Assumes: `raft.compactionLimit` is correct. The storage engine also refuses to pass the flushed index.
  * Tested:  test/multiraft/retention.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/disk-usage.test.ts
  */
 export function compactionIndex({

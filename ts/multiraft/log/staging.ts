@@ -15,11 +15,12 @@ const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Buffers for slabs. A slab returns its buffer when it is cleared, so an idle replica holds none. */
+/** Reusable buffers for `Slab` (below). A slab returns its buffer when it is cleared, so an idle replica holds none. */
 export class BufferPool {
   readonly #free: Uint8Array[] = [];
   #freeBytes = 0;
 
+  /** Returns a buffer of at least `bytes`. A pooled buffer that is too small is left to the garbage collector. */
   acquire(bytes: number): Uint8Array {
     const pooled = this.#free.pop();
     this.#freeBytes -= pooled?.length ?? 0;
@@ -71,7 +72,7 @@ export interface StagedRecord {
   readonly end: number;
   /** One of `RECORD_KINDS`. */
   readonly kind: number;
-  /** The log time (see `LogClock`). */
+  /** The log time: a clock that the leader stores in each record, in milliseconds. */
   readonly time: number;
   /** The revision (sequence number) after that of the record's last command. The next record starts at or above it. */
   readonly nextRevision: number;
@@ -104,7 +105,7 @@ export class StagingArea {
   }
 
   clear(): void {
-    // Replace the map: a long-lived `Map` keeps cleared entries alive (see ts/base/number-map.ts).
+    // Use a new map, because V8 keeps the cleared entries of a long-lived `Map` alive (see ts/base/number-map.ts).
     if (this.#byIndex.size > 0) this.#byIndex = new Map();
   }
 }

@@ -6,6 +6,7 @@ import type { SplitTracker } from '../shards/splits.js';
 import type { LogTail } from './log-tail.js';
 import { contiguous } from './staging.js';
 
+/** A placeholder that the storage engine does not read, because it is passed with a count of zero. */
 const NO_HARD_STATE = new Float64Array(4);
 
 /**
@@ -35,21 +36,26 @@ export class LogWriter {
    * @throws EraftError if the storage engine has failed.
    */
   submit({ persist, hardState, append }: Ready): boolean {
+    // `persist` is null if the `Ready` has nothing to write.
     if (persist === null) return true;
+    // The Raft core's entries carry no bytes, so look up their encoded form (records).
     const records = append.map((entry) => this.#logTail.find(entry));
     if (hardState !== null) this.#hardState.set([this.#groupId, hardState.term, hardState.vote, hardState.commit]);
     const range = contiguous(records);
     try {
       const hardStates = hardState === null ? NO_HARD_STATE : this.#hardState;
-      this.lastWalSeq = this.#log.submit(range.bytes, range.start, range.end, hardStates, hardState === null ? 0 : 1);
+      const hardStateCount = hardState === null ? 0 : 1;
+      this.lastWalSeq = this.#log.submit(range.bytes, range.start, range.end, hardStates, hardStateCount);
     } catch (error) {
       if (EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') return false;
       throw error;
     }
     for (const record of records) {
       const { index } = record.entry;
+      // An append replaces any entries from `index` on, which may have included a shard split.
       this.#splits.onLogTruncated(index - 1);
-      this.#confEntries.onAppended(index, this.#logTail.onAppended(record));
+      const confPayload = this.#logTail.onAppended(record); // null unless the entry is a membership configuration
+      this.#confEntries.onAppended(index, confPayload);
       if (record.kind === RECORD_KINDS.split) this.#splits.onSplitAppended(index);
     }
     return true;

@@ -21,7 +21,10 @@ import { type KnownMembers, RecoveryQuorum } from './recovery-quorum.js';
 import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
 
-/** Slightly longer than the longest interval at which members redial a disconnected node. */
+/**
+ * How long a new single-node cluster waits before it bootstraps, in case it is a wiped member of an existing cluster.
+ * Slightly longer than the longest interval at which members redial a disconnected node.
+ */
 const BOOTSTRAP_WAIT_MS = 4_000;
 
 export interface AdmissionOptions {
@@ -29,6 +32,7 @@ export interface AdmissionOptions {
   readonly metaGroupId: number;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
+  /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Storage;
   readonly network: Network;
@@ -41,7 +45,7 @@ export interface AdmissionOptions {
   readonly isLeader: () => boolean;
   /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
   readonly onDataLossSuspected: () => void;
-  /** Called when this node starts or stops participating. */
+  /** Called when this node gains or loses the right to vote and acknowledge entries. */
   readonly onMembershipStateChange: () => void;
   /** Returns the current term of the meta group. */
   readonly term: () => number;
@@ -49,16 +53,20 @@ export interface AdmissionOptions {
   readonly level: () => FeatureLevel;
   /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
   readonly knownMembers: () => KnownMembers;
+  /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }
 
 /**
  * Decides whether this node may participate in the cluster, and which peers it accepts.
  *
- * Each connection starts with a *hello*, in which a node states its node id and its *directory id*, the random id of its data
- * directory. This class compares hellos with the directory ids stored on this disk and with the membership of the *meta group*,
- * the Raft group of which every node is a member. It thus detects a disk that was wiped, copied or rolled back. A node
- * that may have lost data goes through log repair (repair.ts) before it votes again.
+ * Each connection starts with a *hello*, in which a node states its node id and its *directory id*, the random id of
+ * its data directory. `Network.announce` sends all peers an updated hello. This class compares hellos with the
+ * directory ids stored on this disk and with the membership of the *meta group*, the Raft group of which every node is
+ * a member. It thus detects a disk that was wiped, copied or rolled back.
+ *
+ * A node with a new data directory is *uninitialized*, and is *admitted* once the cluster has recorded its directory
+ * id. A node that may have lost data goes through log repair (repair.ts) before it votes again.
  */
 export class Admission {
   readonly membership: Membership;
@@ -70,9 +78,11 @@ export class Admission {
   /** The addresses of connected nodes that joined after the latest configuration known here. */
   readonly #recentlyJoined = new Map<ReplicaId, string>();
   readonly #startedAt: number;
+  /** Tracks the starts (incarnations) of each data directory, to detect a rollback to an older copy. */
   readonly #incarnations: Incarnations;
   readonly #persistence: MembershipPersistence;
   readonly #warnings: MembershipWarnings;
+  /** Non-empty while another process runs with a copy of this data directory. */
   #duplicateNodeWarning = '';
   #replacesFormerMember = false;
   readonly #changeLogger: MembershipChangeLogger;
@@ -112,7 +122,7 @@ export class Admission {
     this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
   }
 
-  /** True if this node may vote, acknowledge entries and lead. */
+  /** True if this node takes part in Raft. During log repair it acknowledges entries, but see `mayCampaign`. */
   get isParticipating(): boolean {
     return this.isAdmitted && this.#duplicateNodeWarning === '';
   }
@@ -151,6 +161,9 @@ export class Admission {
     return this.#warnings.mostImportant(this, this.#duplicateNodeWarning, this.#isRejectedByPeers);
   }
 
+  /**
+   * True if this node may vote and campaign in the meta group. In the `persisting` phase, the log is already complete.
+   */
   get mayCampaign(): boolean {
     return this.isParticipating && (this.repair.phase === 'intact' || this.repair.phase === 'persisting');
   }
@@ -189,7 +202,10 @@ export class Admission {
       this.#onIdentityMismatch('the committed membership records a different directory id for this node');
   }
 
-  /** Connects the network to the current members only, and disconnects peers that are too old for the feature level. */
+  /**
+   * Connects the network to the members and recently joined nodes only, and disconnects peers that are too old for the
+   * feature level.
+   */
   syncPeers(): void {
     const { membership } = this;
     const membersChanged = this.#changeLogger.logChanges();
@@ -237,17 +253,17 @@ export class Admission {
     this.tryAdmit();
   }
 
-  // SAFETY: the first node of a cluster that grew from a standalone store is restarted with its old options on a wiped
-  // disk.
+  // SAFETY: a cluster grew from a single node. That node's disk is wiped, and it restarts with its single-node options.
   // Claim:   it does not bootstrap a new cluster in place of its former one, provided that a member of that cluster is
   //          running.
   // Why:     the members keep dialling it, and their hellos name the directory id that they expect. The node waits
   //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
-  // Assumes: a member can reach it in that time. Otherwise it looks like a new store, and only `mustExist` protects it
-  //          (docs/operations.md).
+  // Assumes: a member can reach it in that time. Otherwise it looks like a new node, and only the `mustExist` option,
+  //          which refuses an empty directory, protects it (docs/operations.md).
   // Tested:  test/kv/membership-races.test.ts
   /**
-   * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
+   * True if this node is about to bootstrap a single-node cluster, but may be a wiped member of a larger one. That is
+   * possible only if it has a peer address, at which other nodes could have joined it.
    */
   get #mayReplaceFormerMember(): boolean {
     const { nodeId, initialCluster } = this.#options;
@@ -304,6 +320,7 @@ export class Admission {
     if (!repair.advance(raft, isPersisted)) return false;
     if (repair.phase === 'intact') {
       this.#incarnations.markAllRecovered();
+      // This repeats the call above, which has already cleared the damage mark on disk.
       storage.setRepaired(metaGroupId);
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
@@ -343,20 +360,26 @@ export class Admission {
   validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
     const { nodeId, storage } = this.#options;
     const { directoryId, clusterId, highestNodeId } = this.membership;
-    // Check this regardless of the node id that the peer expects: a wiped node that had joined has also lost its id.
+    // An equal bootstrap id (a hash of the cluster's name and initial nodes) means that the peer may be from this
+    // node's former cluster. Ignore which node id the peer dialled: a wiped node that had joined has lost its id too.
     if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
     const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
     const { bootstrapId } = storage.identity;
     const level = this.#options.level();
-    return validateHello({ bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId }, peerHello, dialled);
+    return validateHello(
+      { bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
+      peerHello,
+      dialled,
+    );
   }
 
   onHello(hello: PeerHello): void {
     const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
     const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
-    if (this.membership.directoryIdOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
+    if (this.membership.directoryIdOf(peerHello.node) === undefined)
+      this.#recentlyJoined.set(peerHello.node, peerAddress);
     const { error: peerError } = this.peerTable.infoOf(peerHello.node);
     this.peerTable.peers.set(peerHello.node, {
       clientAddress,

@@ -16,10 +16,11 @@ export class MembershipChangeLogger {
     this.#loggedLevel = membership.conf.level.number;
   }
 
-  /** Returns whether the members have changed since the last call. */
+  /** Logs any changes since the last call, and returns whether the members have changed. */
   logChanges(): boolean {
     const { id: node, description, conf } = this.#membership;
     const { number: levelNumber, since: sinceVersion } = conf.level;
+    // The description is empty during a joint configuration, which is not logged.
     const membersChanged = description !== '' && description !== this.#loggedMembers;
     if (membersChanged) {
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);

@@ -1,8 +1,10 @@
 // Turns requested membership changes into configurations for the leader to propose. `place` and `drop` move the
 // replicas of a shard. All other changes apply to the meta group, whose members are the nodes of the cluster.
 //
-// A member's `directoryId` is the random id of its data directory. It is null for a node that has never run, and for all
-// members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member id.
+// A member's `directoryId` is the random id of its data directory. It is null for a node that has never run, and for
+// all members of a shard. `conf.voters` is the desired number of voters, and `conf.nextId` is the next unused member
+// id. In the meta group, member ids are node ids. In a shard, an id combines a node id with an *ordinal* that grows
+// with each addition, so that a node which returns to the shard gets a new id.
 import { EraftError } from '../../base/errors.js';
 import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
@@ -67,6 +69,7 @@ interface PendingChange {
   readonly done: ChangeCallback;
   /** If true, the change is only validated. */
   readonly isDryRun: boolean;
+  /** See `MembershipChanges.request`. */
   readonly isReady?: () => boolean;
 }
 
@@ -90,8 +93,8 @@ export class MembershipChanges {
   }
 
   /**
-   * Validates a change without making it. Calls `done` with the error, or with the current configuration once a quorum
-   * has been seen to be available. `done` must not call `request` synchronously.
+   * Validates a change without making it. Calls `done` with the error, or else with the unchanged configuration. A
+   * valid change still waits for the `mayBegin` check of `next`. `done` must not call `request` synchronously.
    */
   dryRun(change: RequestedChange, isWanted: () => boolean, done: ChangeCallback): void {
     this.#add({ change, isWanted, done, isDryRun: true });
@@ -130,6 +133,7 @@ export class MembershipChanges {
       if (!pending.isWanted()) return false;
       const result = tryChange(conf, pending, view, mayBegin);
       if (result !== null && result !== conf && mayBegin(result) && pending.isReady?.() !== false) next = result;
+      // Keep the request queued unless it has finished, which `tryChange` signals by returning `conf` itself.
       return result !== conf;
     });
     if (next !== null) return next;
@@ -202,12 +206,14 @@ export function promoteLearners(conf: GroupConf, view: MemberView): GroupConf {
  */
 function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberView): GroupConf | null {
   const replicaByNode = new Map(nodes.map((node) => [node, replicaOnNode(conf, node)]));
+  // `replicaOnNode` returns zero for a node without a replica.
   const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
   if (missing.length > 0) {
     const ordinal = ordinalOf(conf.nextId);
     const learners = missing.map(
       (node) => [makeReplicaId(node, ordinal), { directoryId: null, role: ROLE.learner, address: '' }] as const,
     );
+    // With node id zero, `nextId` is the lowest id that has the next ordinal.
     return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, ordinal + 1) };
   }
   const replicas = [...replicaByNode.values()];
@@ -222,6 +228,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   return { ...conf, members: new Map(members), voters: replicas.length };
 }
 
+/** Sets the size and load above which shards split automatically. */
 function applySplitLimits(conf: GroupConf, requested: Partial<SplitLimits>): GroupConf {
   const { size, load } = conf.splitLimits ?? {};
   const splitLimits = { ...conf.splitLimits, ...pickSplitLimits(requested) };
@@ -239,7 +246,9 @@ function applyDrop(conf: GroupConf, replica: ReplicaId): GroupConf {
 function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): GroupConf {
   const { directoryId, address, isRetry = false } = joiningNode;
   const members = [...conf.members];
+  // The node is already a member. It names an id only if its certificate fixes one.
   if (members.some(([id, member]) => member.directoryId === directoryId && id === (joiningNode.id ?? id))) return conf;
+  // A retry comes from a node that has been accepted before, so it must have been removed since.
   if (isRetry) throw new EraftError('ERAFT_IDENTITY_MISMATCH', 'this node is no longer a member of the cluster');
   const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
@@ -343,9 +352,10 @@ function checkReplaceArguments(
 }
 
 /**
- * Returns `conf` with the given members, and sets `nextId`, which is zero until the first membership change. After that
- * change, a node with an empty data directory can only join under a new id, so every remaining member must have run at
- * least once.
+ * Returns `conf` with the given members, and sets `nextId`, which is zero until the first membership change.
+ *
+ * Throws if a remaining member has never run. Such a member could never start later: once the membership has changed,
+ * an empty data directory is accepted only under a new id.
  */
 function withChangedMembers(conf: GroupConf, members: ReadonlyMap<ReplicaId, Member>): GroupConf {
   const neverStarted = [...conf.members].filter(([, { directoryId }]) => directoryId === null).map(([id]) => id);

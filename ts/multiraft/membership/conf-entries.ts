@@ -10,7 +10,9 @@ import type { GroupMembers } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
 
 export interface ConfEntriesOptions {
+  /** Holds the group's latest committed configuration. */
   readonly membership: GroupMembers;
+  /** The queue of requested membership changes. */
   readonly changes: MembershipChanges;
   readonly isConnected: (id: ReplicaId) => boolean;
   /**
@@ -19,8 +21,8 @@ export interface ConfEntriesOptions {
    */
   readonly levelMaxOf: (id: ReplicaId) => number;
   /**
-   * Called when a configuration commits. `corrected` lists the members for which this node had recorded a different
-   * data directory id.
+   * Called when a configuration commits. `corrected` lists the members whose data directory id in that configuration
+   * differs from the one that this node had recorded.
    */
   readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
 }
@@ -40,7 +42,10 @@ export class ConfEntries {
   readonly #memberView: MemberView;
   /** Configurations that are in the log but not adopted yet. */
   #pending: { readonly index: number; readonly conf: GroupConf }[];
-  /** The leader's no-op entry or last configuration entry. It must commit before another configuration is proposed. */
+  /**
+   * The index of the leader's no-op entry or of its last configuration entry. That entry must commit before another
+   * configuration is proposed.
+   */
   #barrierIndex = 0;
 
   constructor(
@@ -52,6 +57,7 @@ export class ConfEntries {
     const { membership, isConnected } = options;
     this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
+    // `membership.index` is the log index of the configuration that is already adopted.
     this.#pending = recovered.filter(({ index }) => index > options.membership.index);
   }
 
@@ -65,7 +71,7 @@ export class ConfEntries {
     return [adopted, ...this.#pending.map((entry) => [entry.index, confStateOf(entry.conf)] as const)];
   }
 
-  /** The members of the adopted configuration and of all later ones in the log. */
+  /** The members of the adopted configuration and of all later ones in the log, with the next unused member id. */
   get knownMembers(): KnownMembers {
     const { members, nextId } = this.#options.membership.knownMembers;
     const later = this.#pending.flatMap(({ conf }) => [...conf.members.keys()]);
@@ -83,7 +89,7 @@ export class ConfEntries {
   }
 
   /**
-   * Called when the entry at `index` has become the end of the log.
+   * Called when an entry was appended at `index`, which replaces any entries from that index on.
    * @param payload - The encoded configuration, or null for other kinds of entry.
    */
   onAppended(index: number, payload: Uint8Array | null): void {
@@ -119,10 +125,12 @@ export class ConfEntries {
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, levelMaxOf } = this.#options;
+    // `endConfChange` and `beginConfChange` only compute a configuration, and do not change the Raft core.
     const leaveJoint = raft.endConfChange();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
     const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
-    // Publishing comes first, because no node can join until the directory ids of the initial cluster are recorded.
+    // New member details go before requested changes, because no node can join until the data directory ids of the
+    // founding nodes are in a configuration.
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
     if (wanted === null) return null;
     const configuration = raft.beginConfChange(confStateOf(wanted));
@@ -140,8 +148,8 @@ export class ConfEntries {
   }
 
   /**
-   * Returns true unless this replica is the leader, is not transferring leadership, and has no uncommitted no-op or
-   * configuration.
+   * Returns true if no configuration may be proposed now: this replica is not the leader, is transferring leadership,
+   * or has an uncommitted no-op or configuration entry.
    */
   #mustWait({ role, transferee, commit }: RaftNode): boolean {
     return role !== 'leader' || transferee !== 0 || commit < this.#barrierIndex || this.#pending.length > 0;

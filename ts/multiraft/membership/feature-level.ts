@@ -17,6 +17,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 /**
  * Returns the highest level that this leader and all members support, but never less than the current level.
  *
+ * @param levels - The levels that this node's software supports, in ascending order.
  * @param levelMaxOf - Returns the highest level that a member supports, or zero if it is disconnected.
  */
 export function nextFeatureLevel(

@@ -10,22 +10,28 @@ import type { KnownMembers } from './recovery-quorum.js';
 export interface GroupMembers {
   /** The id of the local replica. */
   readonly id: ReplicaId;
+  /** The version of this software, and the feature levels (versions of replicated behaviour) that it supports. */
   readonly build: Build;
-  /** The payload of the no-op entries that this replica creates as leader. */
+  /**
+   * The payload of the no-op entries that this replica creates as leader. In the meta group it is a random candidate
+   * for the cluster id, and in other groups it is empty.
+   */
   readonly noopPayload: Uint8Array;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */
   readonly index: number;
+  /** The member ids of `conf`, and the next unused id. */
   readonly knownMembers: KnownMembers;
   /**
-   * Makes the committed configuration at `index` the current one. Returns the members for which this node had recorded
-   * a different data directory id.
+   * Makes the committed configuration at `index` the current one. Returns the members whose data directory id in `conf`
+   * differs from the one that this node had recorded, so that the caller can disconnect them.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[];
   onBecomeLeader(): void;
   /**
-   * Returns a configuration with updated member details for the leader to propose, or null if nothing has changed.
+   * Returns a configuration with updated member details (addresses, data directory ids or the feature level) for the
+   * leader to propose, or null if nothing has changed.
    * @param levelMaxOf - Returns the highest feature level that a member supports, or zero if it is disconnected.
    */
   pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;

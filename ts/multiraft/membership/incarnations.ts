@@ -1,13 +1,13 @@
 // Detects that a node's data directory was replaced by an older copy. An *incarnation* is one start of a data
 // directory, identified by a random id. Nodes exchange these ids in the *hello*, the handshake message of a connection.
 // A *directory id* is the permanent random id of a data directory.
-import { KNOWN_INCARNATIONS_MAX, type PeerHello, type DirectoryId } from '../../proto/peer-hello.js';
+import { type DirectoryId, KNOWN_INCARNATIONS_MAX, type PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
 /** The value of `IncarnationStore.current` if the storage does not record incarnations. */
 const NO_INCARNATION = '0'.repeat(16);
-/** The number of recovered incarnations that are remembered. The oldest are dropped first. */
+/** The maximum size of `SavedState.recovered`. The oldest entries are dropped first. */
 const RECOVERED_MAX = 1024;
 
 interface PeerIncarnations {
@@ -16,9 +16,10 @@ interface PeerIncarnations {
   readonly incarnations: readonly string[];
 }
 
-/** The state that is stored as JSON in the data directory. */
+/** The state that is stored as JSON in the data directory, where the storage calls it the *membership record*. */
 interface SavedState {
   readonly peers: readonly (readonly [ReplicaId, PeerIncarnations])[];
+  /** See `Incarnations.#recovered`. */
   readonly recovered: readonly string[];
 }
 
@@ -29,15 +30,18 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 // Claim:   a node does not continue from a copy that has lost votes or acknowledgements, if it reaches a peer that saw
 //          a later incarnation.
 // Why:     each start of a data directory picks a random incarnation id, and stores it durably before sending anything.
-//          Every node records the incarnations of each peer, and repeats them in its hellos to that peer; the latest
-//          one counts. A directory that was merely restarted knows all of its incarnations. A copy does not know those
-//          that started after it was made, and that may have voted or acknowledged. A node that receives an unknown
-//          incarnation therefore starts log repair for a loss of unknown extent (ts/multiraft/membership/repair.ts).
+//          Every node records the incarnations of each peer, and reports them in its hellos to that peer, which checks
+//          the latest one. A directory that was merely restarted knows all of its incarnations. A copy does not know
+//          the incarnations that started after it was made, which may have voted or acknowledged. A node that is
+//          sent an unknown incarnation therefore starts log repair: it does not vote until it has received the log
+//          again (ts/multiraft/membership/repair.ts).
 //
-// A peer records a newer incarnation only after the node has confirmed that it knows the previous one, or has been
-// repaired. The copy is therefore detected however often it restarts. After the repair, the node also accepts all the
-// earlier incarnations as its own. Otherwise a rolled-back peer could report one of them as the latest, and two nodes
-// under repair would wait for each other.
+// Restarting the copy does not hide it, because a peer records a node's new incarnation only after the node has
+// *confirmed*, in a hello, that it knows the last recorded one. The copy can confirm that only after its repair.
+//
+// After the repair, the node accepts all incarnations that were reported to it as its own, not only the latest.
+// Otherwise a peer that was rolled back itself could report an earlier one as the latest. Both nodes would then be
+// under repair, and wait for each other.
 //
 // Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
 //          directory id.
@@ -56,7 +60,9 @@ export class Incarnations {
   readonly #reportedByPeer = new Map<ReplicaId, readonly string[]>();
   /** For each peer, the incarnation that this node confirmed in its last hello. */
   readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
-  /** Incarnations that this directory did not run, but whose acknowledged state log repair has restored. */
+  /**
+   * Incarnations of this node that a rollback had erased from this directory, and whose state log repair has restored.
+   */
   readonly #recovered: Set<string>;
 
   /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
@@ -88,8 +94,9 @@ export class Incarnations {
   }
 
   /**
-   * Returns whether peer `id` still needs confirmation of the incarnation that it reported. If both hellos were sent at
-   * the same time, this node's hello had no confirmation, and the peer would never record the current incarnation.
+   * Returns whether this node must send peer `id` another hello, to confirm the incarnation that the peer has reported.
+   * That is needed if the two hellos crossed, so that this node's hello had no confirmation. Without one, the peer
+   * would never record this node's current incarnation.
    */
   needsNewHello(id: ReplicaId): boolean {
     const reported = this.#reportedByPeer.get(id)?.at(-1);
@@ -102,14 +109,25 @@ export class Incarnations {
   }
 
   /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
-  onHello({ node, directoryId, incarnation: peerIncarnation, knownIncarnations, confirmedIncarnation }: PeerHello): string {
+  onHello({
+    node,
+    directoryId,
+    incarnation: peerIncarnation,
+    knownIncarnations,
+    confirmedIncarnation,
+  }: PeerHello): string {
+    // Record the peer's incarnation if it is the first one seen, or if the peer has confirmed the previous one.
     const peer = this.#peers.get(node);
     const previous = peer?.directoryId === directoryId ? peer.incarnations : [];
     const last = previous.at(-1);
     if (last === undefined || (last === confirmedIncarnation && last !== peerIncarnation)) {
-      this.#peers.set(node, { directoryId, incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX) });
+      this.#peers.set(node, {
+        directoryId,
+        incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX),
+      });
       this.#save();
     }
+    // `knownIncarnations` are the incarnations of this node that the peer has recorded.
     const incarnation = knownIncarnations.at(-1);
     if (incarnation === undefined) return '';
     this.#reportedByPeer.set(node, knownIncarnations);
@@ -118,9 +136,9 @@ export class Incarnations {
   }
 
   /**
-   * Accepts all incarnations reported so far as this directory's own, once log repair is complete. Call it before
-   * clearing the repair mark. Otherwise a peer could report the same incarnation after a restart, and trigger another
-   * repair.
+   * Accepts all incarnations reported so far as this directory's own, once log repair is complete. Call it before the
+   * log is durably marked as repaired. Otherwise a peer could report the same incarnation after a restart, and trigger
+   * another repair.
    */
   markAllRecovered(): void {
     const unknown = [...this.#reportedByPeer.values()].flat().filter((reported) => !this.#isOwn(reported));

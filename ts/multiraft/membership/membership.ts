@@ -1,6 +1,7 @@
 // The nodes of the cluster, as this node knows them. They are the members of the meta group, the Raft group that stores
-// the cluster's metadata. Each member is identified by its node id and its *directory id*, the random id of its data directory.
-// Nodes learn each other's directory ids from the *hello*, the handshake message of a connection.
+// the cluster's metadata. Each member is identified by its node id and its *directory id*, the random id of its data
+// directory. Nodes learn each other's directory ids from the *hello*, the handshake message of a connection. A leader
+// *publishes* them by proposing a configuration entry that contains them.
 import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
@@ -10,7 +11,7 @@ import {
   type Member,
   ROLE,
 } from '../../proto/group-conf.js';
-import type { PeerHello, DirectoryId } from '../../proto/peer-hello.js';
+import type { DirectoryId, PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { nextFeatureLevel } from './feature-level.js';
 import type { KnownMembers } from './recovery-quorum.js';
@@ -44,32 +45,32 @@ export interface MembershipInit {
 // SAFETY: a node's disk is wiped, and the node restarts with its old id.
 //
 // Claim:   a node that may have forgotten a vote or an acknowledgement neither votes nor acknowledges.
-// Why:     a data directory gets a random id (directory id) when it is created, and is durably marked as initialized before its
-//          first vote or acknowledgement. Until then, its Raft cores neither receive nor send messages. An
-//          uninitialized node becomes a member once `requiredConfirmations` = n - quorum + 1 = ceil(n / 2) peers have
-//          confirmed that they durably record its directory id for its node id. Each peer records one directory id per node id: the first
-//          that it saw, or the one in a committed configuration.
+// Why:     a new data directory gets a random directory id, and is uninitialized: its Raft cores neither receive nor
+//          send messages. It is admitted as a member, and durably marked as initialized, once `requiredConfirmations` =
+//          n - quorum + 1 = ceil(n / 2) peers have confirmed that they durably record its directory id. Each peer
+//          records one directory id per node id: the first that it saw, or the one in a committed configuration.
 //
-// Suppose that a node with directory id A was admitted, is wiped, and returns with directory id B. A was recorded by ceil(n / 2) of the n
-// - 1 peers, and B needs as many. Since 2 · ceil(n / 2) > n - 1, the two sets overlap, and a peer in the overlap
-// refuses B. So B is never admitted. The overlap has at least 2 · ceil(n / 2) - (n - 1) peers, so for odd n above 3 the
-// argument survives one more wiped disk.
+// Suppose that a node with directory id A was admitted, is wiped, and returns with directory id B. A was recorded by
+// ceil(n / 2) of the node's n-1 peers, and B needs as many. The two sets must overlap, and a peer in the overlap
+// refuses B. So B is never admitted. For odd n, the overlap has at least two peers, so with n above 3 the argument
+// holds even if one peer was wiped too.
 //
-// Configuration entries spread directory ids to nodes that never saw A. A leader includes a directory id only if that node has reported
-// itself as initialized, and thus passed the check above, so no configuration names B. A committed directory id overrides a
-// locally recorded one, which may belong to a directory that was never admitted.
+// Configuration entries spread directory ids to nodes that never saw A. A leader publishes a node's directory id only
+// if that node has reported itself as initialized, and thus passed the check above, so no configuration names B. A
+// committed directory id overrides a locally recorded one, which may belong to a directory that was never admitted.
 //
-// A snapshot carries all directory ids that its creator recorded. The receiver takes a directory id from it only for nodes that it has
-// none for (`adoptSnapshotConf`), as if it had seen them itself. A peer that records A keeps A, so B gains nothing.
+// A snapshot carries all directory ids that its creator recorded. The receiver uses them only to fill gaps in its own
+// records (`adoptSnapshotConf`). A peer that records A keeps A, so B gains nothing.
 //
-// After the first membership change (`nextId` is not zero), each member is named with its directory id in a committed
-// configuration, and ids are never reused. A wiped node is then refused, and must join under a new id.
+// After the first membership change (`nextId` is not zero), a committed configuration names each member with its
+// directory id, and node ids are never reused. A wiped node is then refused, and must join under a new id.
 //
-// Confirmation by an established leader alone is deliberately not accepted. Such a leader implies that n - quorum + 1
-// peers are up and can confirm anyway, and it would require copying the leader's log before the first vote.
+// A confirmation from the leader alone is deliberately not enough. It would need a copy of the leader's log before the
+// first vote, and would gain nothing: a leader that works without this node has a quorum of peers that can confirm.
 //
-// Assumes: a peer confirms only directory ids that are durable (`durableDirectoryIdOf`). A directory id that contradicts the recorded one is
-//          refused in the handshake (ts/transport/handshake.ts), so no message of that node reaches a Raft core.
+// Assumes: a peer confirms only directory ids that are durable (`durableDirectoryIdOf`). A directory id that
+//          contradicts the recorded one is refused in the handshake (ts/transport/handshake.ts), so no message of that
+//          node reaches a Raft core.
 // Tested:  test/multiraft/membership.test.ts, test/kv/wiped-disk.test.ts
 export class Membership {
   readonly id: ReplicaId;
@@ -82,7 +83,7 @@ export class Membership {
   readonly noopPayload: Uint8Array;
   /** The cluster id, or an empty string until the entry that defines it is applied here. */
   clusterId = '';
-  /** The log index of the last adopted configuration. */
+  /** The log index of `conf`. */
   index: number;
   // The committed configuration, with missing directory ids filled in from the hellos that this node has received.
   #conf: GroupConf;
@@ -94,8 +95,9 @@ export class Membership {
   /** The peers that have confirmed that they durably record this node's directory id. */
   readonly #confirmations = new Set<ReplicaId>();
   /**
-   * Peers that are repairing a damaged log, and so may have lost configuration entries. The value identifies the peer's
-   * process start (its incarnation), so that the configuration is proposed again once per start.
+   * Peers that are repairing a damaged log. They may have lost configuration entries, so the leader proposes the
+   * current configuration again, once per start of such a peer. The value is the random id of that start (its
+   * incarnation).
    */
   readonly #repairingPeers = new Map<ReplicaId, string>();
   #mustRepublishConf = false;
@@ -108,6 +110,7 @@ export class Membership {
     this.#addresses = init.addresses;
     this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
+    // A new cluster starts at the lowest feature level (version of replicated behaviour) that this software supports.
     const startingConf = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? startingConf : decodeGroupConf(init.savedConf);
     this.#durableDirectoryIds = new Map(init.savedConf === undefined ? [] : directoryIdsOf(this.#conf));
@@ -143,7 +146,7 @@ export class Membership {
     return `voters ${voters}${learners === '' ? '' : `; learners ${learners}`}`;
   }
 
-  /** True until the first membership change. */
+  /** True until the first membership change. Until then, the configuration's next unused member id is zero. */
   get isInitialCluster(): boolean {
     return this.#conf.nextId === 0;
   }
@@ -208,8 +211,12 @@ export class Membership {
     return true;
   }
 
-  /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
+  /**
+   * True if this node is not a member yet, but may become one. The caller durably marks the data directory as
+   * initialized, and then calls `admit`.
+   */
   get mayBeAdmitted(): boolean {
+    // A mismatch that only a peer has reported can be outvoted. A mismatch with the configuration is final.
     const awaitsAdmission =
       this.#state === 'uninitialized' || (this.#state === 'identityMismatch' && !this.#hasIdentityMismatch);
     const isKnown = this.isInitialCluster
@@ -261,6 +268,7 @@ export class Membership {
    * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
    */
   pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
+    // This node imposes no limit here, because `nextFeatureLevel` chooses among this node's own levels.
     const supportedLevel = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
     const level = nextFeatureLevel(this.#conf, this.build.levels, supportedLevel);
     let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
@@ -272,11 +280,16 @@ export class Membership {
     if (!hasUpdate) return null; // the common case
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
       id,
-      { ...member, directoryId: this.isInitialCluster ? this.#currentDirectoryId(id) : member.directoryId, address: this.#currentAddress(id) },
+      {
+        ...member,
+        directoryId: this.isInitialCluster ? this.#currentDirectoryId(id) : member.directoryId,
+        address: this.#currentAddress(id),
+      },
     ]);
     return { ...this.#conf, members: new Map(members), level };
   }
 
+  /** Returns the address to publish for a node, preferring the one that the node itself reports. */
   #currentAddress(id: ReplicaId): string {
     return (
       this.#initializedPeers.get(id)?.peerAddress ||
@@ -285,6 +298,7 @@ export class Membership {
     );
   }
 
+  /** Returns the directory id to publish for a node, or null if the node has not reported itself as initialized. */
   #currentDirectoryId(id: ReplicaId): Member['directoryId'] {
     return id === this.id ? this.directoryId : (this.#initializedPeers.get(id)?.directoryId ?? null);
   }
@@ -324,6 +338,7 @@ export class Membership {
   }
 
   #mergeSnapshotConf(conf: GroupConf): GroupConf {
+    // After the first membership change, a configuration has every directory id, so there is nothing to merge.
     if (conf.nextId !== 0) return conf;
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
       const directoryId = member.directoryId ?? conf.members.get(id)?.directoryId ?? null;

@@ -14,12 +14,15 @@ export interface MembershipPersistenceOptions {
 }
 
 /**
- * Persists the cluster's membership, which is the configuration of the meta group. Also retries other small durable
- * writes on a full disk, such as the marks that this node was admitted or has repaired its log.
+ * Persists the cluster's membership, which is the configuration of the meta group (the Raft group of which every node
+ * is a member). Also paces the retries of other small durable writes on a full disk, such as the marks that this node
+ * was admitted to the cluster or has repaired its log.
  */
 export class MembershipPersistence {
   readonly #options: MembershipPersistenceOptions;
+  /** Encoded configurations that are not durable yet, each with the sequence number of its WAL write. */
   #pendingSaves: { walSeq: number; bytes: Uint8Array }[] = [];
+  /** The earliest time for the next `tryWrite`, or negative infinity if no write has failed. */
   #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: MembershipPersistenceOptions) {
@@ -39,8 +42,9 @@ export class MembershipPersistence {
   }
 
   /**
-   * Called when the WAL is durable up to `walSeq`. Returns true if a member's data directory id has newly become
-   * durable, which must then be announced to the peers.
+   * Called when the WAL is durable up to `walSeq`. Returns true if the saved configurations have recorded a new id for
+   * a member's data directory. The caller must then confirm that id to the member, which may be waiting for it to be
+   * admitted.
    */
   onDurable(walSeq: number): boolean {
     let changed = false;
@@ -52,7 +56,8 @@ export class MembershipPersistence {
   }
 
   /**
-   * Runs a synchronous durable write. Returns false if the disk is full, in which case the caller must try again later.
+   * Runs a synchronous durable write. Returns false if the disk is full, or was full less than `RETRY_MS` ago. The
+   * caller must then try again later.
    *
    * @throws EraftError if the write fails for another reason, or if the disk of a single-node cluster is full.
    */

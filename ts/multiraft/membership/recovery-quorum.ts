@@ -5,17 +5,23 @@ import type { ReplicaId } from '../../raft/messages.js';
 export interface KnownMembers {
   /** The members of its committed configuration, and of any later ones in its log. */
   readonly members: readonly ReplicaId[];
-  /** A lower id that is not in `members` was removed permanently. Zero if the membership has never changed. */
+  /**
+   * The next unused member id, or zero if the membership has never changed. A lower id that is not in `members` was
+   * removed permanently.
+   */
   readonly nextId: number;
 }
 
-// SAFETY: the peers from which a node must collect terms after a data loss of unknown extent.
-// Claim:   every node that may still count a vote of this node has either responded or been removed.
-// Why:     a node that counts votes is a voter by an entry in its own log, committed or not. Before that it was a
-//          learner, by a committed entry. A quorum of the earlier members has that entry, and one of them reports it.
-//          Starting from the members that this node knows, each response thus reveals later members, until all have
-//          responded. A node that is reported as removed was removed by a committed entry. It cannot win an election,
-//          because a quorum has that entry and it does not.
+// SAFETY: this node has lost data and may have forgotten a vote. It must learn the term of every possible recipient of
+// that vote, although it may also have forgotten who the members are.
+// Claim:   once `allResponded` is true, every node that may still count such a vote has responded or been removed.
+// Why:     a candidate is a voter according to an entry in its own log, committed or not. Before that, a committed
+//          entry added it as a learner. A quorum of the earlier members has that entry, so one of them lists the
+//          candidate in its response. Each response thus reveals later members, whose responses are then required too.
+//
+// A node that is reported as removed need not respond. It cannot win an election, because a quorum has the entry that
+// removed it, and it does not.
+//
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
 // Tested:  test/multiraft/repair.test.ts
 /**
@@ -28,6 +34,7 @@ export class RecoveryQuorum {
   readonly #members = new Set<ReplicaId>();
   readonly #removed = new Set<ReplicaId>();
   readonly #requiredCount: number;
+  /** True while neither this node nor a peer knows of any membership change. */
   #isInitialCluster = true;
 
   constructor(nodeId: ReplicaId, localView: KnownMembers) {
@@ -38,8 +45,8 @@ export class RecoveryQuorum {
   }
 
   /**
-   * Records an accepted hello. The term counts only if the peer has been admitted to the cluster, and its own log is
-   * intact.
+   * Records an accepted hello. The term counts only if the peer's own log is intact, and the peer is not uninitialized
+   * (still waiting to be admitted with a new data directory).
    */
   onHello({ node, term, isLogDamaged, isUninitialized, members, nextId }: PeerHello): void {
     this.#mergeMembers({ members, nextId });
@@ -68,7 +75,10 @@ export class RecoveryQuorum {
     return this.#isInitialCluster ? this.#terms.size >= this.#requiredCount : this.allResponded;
   }
 
-  /** Describes what the repair is waiting for, for the operator. */
+  /**
+   * Describes what the log repair is waiting for, for the operator.
+   * @param needsAll - True if the caller waits for `allResponded`, and false if for `quorumResponded`.
+   */
   describe(needsAll: boolean): string {
     if (!needsAll && this.#isInitialCluster)
       return `it needs responses from ${this.#requiredCount} peers and has ${this.#terms.size}`;

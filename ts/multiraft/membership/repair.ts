@@ -19,37 +19,42 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 // SAFETY: a replica has lost entries that it acknowledged, or a vote that it granted.
 //
 // Claim:   the replica does nothing that an undamaged replica could not do.
-// Why:     let T be the last term in which it acknowledged an entry or voted.
+// Why:     let T be the last term in which it acknowledged an entry or voted, and n the number of members.
 //
-// - Term: it first collects the terms of n - floor(n / 2) peers (`RecoveryQuorum`), and enters the highest. Any
-//   acknowledgement in T that was relied on was part of a quorum with floor(n / 2) peers, which were in T or later.
-//   Among the n - 1 peers the two sets overlap, so the replica enters T or later, and rejects leaders of older terms.
+// - Term: it first collects the terms of n - floor(n / 2) peers (`RecoveryQuorum`), and enters the highest. If one of
+//   its acknowledgements in T completed a quorum, then floor(n / 2) peers were in T or later. The replica has only
+//   n - 1 peers, so at least one of those has responded. It thus enters T or later, and rejects leaders of older terms.
 //   If the extent of the loss is unknown, it collects from all peers, because a candidate that has not won yet may hold
 //   its vote and count it later.
-// - Votes: it grants none until it has caught up. In the term in which that happens, it votes only for the leader,
-//   which has already won.
-// - Entries: it acknowledges only what is on its disk now. The leader resets this replica's progress when it learns of
-//   the damage, before it sends anything, so earlier acknowledgements no longer count. Every entry committed with their
-//   help is thus at or below the commit index that the leader sends afterwards, once that index refers to an entry of
-//   the leader's term (Raft paper, §5.4.2).
-// - Members: if its store was ahead of its log, the replica may have lost configuration entries that are not sent
-//   again. A leader that learns of the damage therefore proposes the configuration again (`Membership.pendingUpdate`).
-//   Repair does not end until the replica has adopted a configuration later than its own commit index.
+// - Votes: it grants none until it has caught up. It then records a vote for the current leader, so that it cannot vote
+//   for another candidate in that term.
+// - Entries: it acknowledges only what is on its disk now. A leader learns of the damage from the hello, and resets
+//   this replica's progress before it sends anything, so the lost acknowledgements commit nothing more. The entries
+//   that they did commit are at or below the leader's commit index, once that index is in the leader's own term (Raft
+//   paper, §5.4.2). The replica catches up to such an index.
+// - Members: if its state machine had applied more than its log now holds, the replica may have lost configuration
+//   entries that are not sent again. A leader that learns of the damage therefore proposes the configuration again
+//   (`Membership.pendingUpdate`). Repair does not end until the replica has adopted a configuration after
+//   `#startCommit`.
 //
 // Repair ends when all of this is durable. The commit index on the replica's own disk proves nothing, because entries
 // that it acknowledged beyond that index may have been committed and then lost.
 //
 // Assumes: hellos are newer than this process's start, because connections do not outlive a process. Peers that are
-//          under repair themselves are not counted. The damage mark stays on disk until the new term and vote are
-//          durable. A standalone store has no peers to repair from, and refuses to open instead.
+//          under repair themselves are not counted. The log stays marked as damaged on disk until the new term and vote
+//          are durable. A single node has no peers to repair from, and refuses to open instead.
 // Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
   readonly #recoveryQuorum: RecoveryQuorum;
-  /** `known` is false if the extent of the loss is unknown. The `maybe` fields bound what the lost part contained. */
+  /**
+   * `maybeIndex`, `maybeTerm` and `maybeVote` are the latest values of which the disk still has evidence. `known` is
+   * false if later entries or votes may have been lost without a trace. `storeAhead` is true if the state machine had
+   * applied entries beyond the end of the log.
+   */
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
   #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader
-  #startCommit = 0; // The commit index when catch-up began. All later entries are received without a gap.
+  #startCommit = 0; // this replica's commit index when catch-up began
   /** True once a configuration after `#startCommit` has been adopted. */
   #hasFreshConf = false;
 
@@ -89,7 +94,7 @@ export class LogRepair {
     this.#recoveryQuorum.onHello(hello);
   }
 
-  /** Called when the configuration at `index` was adopted, from the log or from a snapshot. */
+  /** Called when the committed configuration at `index` has become the current one, from the log or from a snapshot. */
   onConfAdopted(index: number): void {
     if (this.#phase === 'catchingUp' && index > this.#startCommit) this.#hasFreshConf = true;
   }
@@ -116,7 +121,10 @@ export class LogRepair {
       case 'collectingTerms':
         if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded))
           return false;
-        raft.setVotingEnabled(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
+        raft.setVotingEnabled(
+          false,
+          /* minTerm */ Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm),
+        );
         this.#startCommit = raft.commit;
         this.#hasFreshConf = false;
         this.#phase = 'catchingUp';

@@ -19,6 +19,7 @@ interface ClusterView {
 export class MembershipWarnings {
   readonly #nodeId: ReplicaId;
   readonly #logger: Logger;
+  /** Non-empty if this node was removed, or if the cluster knows it by a different data directory. */
   #exclusionWarning = '';
   #listenWarning = '';
 
@@ -30,6 +31,7 @@ export class MembershipWarnings {
   /**
    * Returns the most important warning, or an empty string if there is none.
    * @param duplicateNodeWarning - Non-empty if another process runs with a copy of this data directory.
+   * @param isRejectedByPeers - True if most peers refuse this node's connections because it is not a member.
    */
   mostImportant(view: ClusterView, duplicateNodeWarning: string, isRejectedByPeers: boolean): string {
     const localWarning = this.#exclusionWarning || this.#listenWarning || duplicateNodeWarning;
@@ -41,6 +43,7 @@ export class MembershipWarnings {
     );
   }
 
+  /** Returns the warning that this node's log is damaged, with advice if only learners have another copy. */
   #repairWarning({ membership, repair: { problem } }: ClusterView): string {
     const { voters, learners } = confStateOf(membership.conf);
     if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
@@ -63,12 +66,19 @@ export class MembershipWarnings {
     this.#logger.warn(this.#exclusionWarning, { event: 'removed' });
   }
 
-  /** Called when the cluster has recorded another id than `directoryId` for this node's data directory. */
+  /**
+   * Called when the cluster knows this node by a different data directory.
+   * @param directoryId - The random id of the directory that this node runs on.
+   */
   onIdentityMismatch(reason: string, directoryId: DirectoryId): void {
     this.#exclusionWarning =
       `node ${this.#nodeId} does not participate: ${reason}. Its data directory was wiped or replaced; ` +
       'restore the original directory, or join as a new node (--join)';
-    this.#logger.error(this.#exclusionWarning, { event: 'identity-mismatch', code: 'ERAFT_IDENTITY_MISMATCH', directoryId });
+    this.#logger.error(this.#exclusionWarning, {
+      event: 'identity-mismatch',
+      code: 'ERAFT_IDENTITY_MISMATCH',
+      directoryId,
+    });
   }
 
   /** @param problem - The reason why the peer port is not listening, or an empty string if it now is. */
@@ -82,6 +92,7 @@ export class MembershipWarnings {
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
 function wipedQuorumWarning({ membership, peerTable }: ClusterView): string {
   const { voters } = confStateOf(membership.conf);
+  // A connection error has a `subjectNode` only if that node came back with a different data directory.
   const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
   if (wiped.length * 2 < voters.length) return '';
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;

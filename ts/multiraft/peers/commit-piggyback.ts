@@ -2,14 +2,17 @@ import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 
 /**
- * The delay is this value times the number of active groups, because the more groups share the load, the longer each
- * waits for its next append.
+ * The delay is this value times the number of active groups, and at most one tick. When more groups share the load,
+ * each group waits longer for its next append.
  */
 const DELAY_PER_GROUP_MS = 5;
 const NO_MESSAGES: readonly Message[] = [];
 
 interface FollowerSlot {
-  /** The term and ReadIndex round of the last message sent to this follower. */
+  /**
+   * The term and ReadIndex round of the last message sent to this follower. The round is a number that the leader
+   * increments to confirm its leadership for a new batch of reads.
+   */
   term: number;
   round: number;
   delayed: Heartbeat | null;
@@ -36,7 +39,10 @@ export class CommitPiggyback {
   readonly #followers = new Map<ReplicaId, FollowerSlot>();
   #due = false;
 
-  /** @param schedule - Called when `takeDue` has messages to return. */
+  /**
+   * @param timer - Shared by all groups of the node.
+   * @param scheduleReplica - Requests a processing pass of the replica, which calls `takeDue`.
+   */
   constructor(timer: CoalescingTimer, tickMs: number, schedule: () => void) {
     this.#timer = timer;
     this.#delayMsMax = Math.max(DELAY_PER_GROUP_MS, tickMs);
@@ -82,6 +88,7 @@ export class CommitPiggyback {
     const follower = this.#followers.get(message.to);
     if (follower === undefined || follower.term !== message.term || follower.round !== message.round) return false;
     follower.delayed = message;
+    // `lastBatchSize`, the number of groups for which the timer last fired, estimates the number of active groups.
     this.#timer.schedule(
       this.flushSoon,
       Math.min(DELAY_PER_GROUP_MS * Math.max(1, this.#timer.lastBatchSize), this.#delayMsMax),

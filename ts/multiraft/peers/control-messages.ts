@@ -46,13 +46,13 @@ export class ControlMessageSender {
   }
 
   /**
-   * Passes the queued messages to the network, and returns whether there were any. Delivery is not guaranteed: senders
-   * repeat their messages, and `AntiEntropy` repairs missed shard map updates.
+   * Passes the queued messages to the network, and returns whether there were any. Delivery is not guaranteed, so
+   * callers must repeat a message or otherwise recover from its loss.
    */
   flush(): boolean {
     if (this.#queued.size === 0) return false;
     for (const [node, messages] of this.#queued) {
-      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, []);
+      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, /* payload */ []);
     }
     this.#queued.clear();
     return true;

@@ -13,11 +13,15 @@ import type { Scheduler } from '../scheduler.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
 import { Inbox } from './inbox.js';
 
+/** `Waiter` is the service's type for a request that waits for the result of a proposal. */
 export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
+  /** Checks the identities of this node and its peers, and decides whether this node may participate in Raft. */
   readonly admission: Admission;
-  /** This node's replica of the meta group, the Raft group of which every node is a member. */
+  /** This node's replica of the meta group, the Raft group that stores cluster metadata and includes every node. */
   readonly metaReplica: Replica<Waiter>;
+  /** Holds the local replicas, and the components that create, remove and quiesce (suspend when idle) them. */
   readonly scheduler: Scheduler<Waiter>;
+  /** The layer above Raft, which handles forwarded client requests and join requests. */
   readonly service: MultiRaftService<Waiter>;
 }
 
@@ -42,8 +46,10 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       acceptsSender: (replica, message) => lifecycle.acceptsSender(replica, message),
       isParticipating: () => admission.isParticipating,
       onMessage: (replica, message) => {
+        // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
         if (replica === metaReplica) admission.repair.onMessage(message);
         quiescence.onMessage(replica, message);
+        // Unlike `schedule`, this does not wake a quiescent replica.
         scheduleQuietly(replica);
       },
       fail,
@@ -54,9 +60,13 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     return this.#options.admission.hello(to);
   }
 
+  /**
+   * Returns null to accept a peer. `dialled` is the id of the node that this node dialled, or null if the peer dialled.
+   */
   validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
+    // The term is implausibly high. `subjectNode` is zero because the refusal is not about any node's data directory.
     return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, publicReason: reason };
   }
 
@@ -68,6 +78,7 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     } catch (error) {
       fail(error);
     }
+    // The incarnation changes with each process start, which distinguishes a restart from a flapping link.
     scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation);
     scheduler.scheduleAll();
   }
@@ -75,7 +86,8 @@ export class PeerEvents<Waiter> implements NetworkHandler {
   onConnected(node: number, connected: boolean): void {
     const { nodeId: localNodeId, admission, scheduler, service, logger } = this.#options;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
-    // Must come first: a replica forgets its leader when it is notified of the disconnection.
+    // Wake the quiescent replicas that involve this node first, while they still know their leader.
+    // `replica.onDisconnected` below clears the leader.
     scheduler.quiescence.onConnectionChange(node);
     if (connected) {
       this.#options.laggingFollowers.recount(scheduler.quiescence.activeReplicas);
@@ -95,13 +107,14 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     this.#options.admission.onPeerError(node, peerError);
   }
 
+  /** `problem` is the reason why this node cannot listen for peers, or empty if it can. */
   onListenStatus(problem: string): void {
     this.#options.admission.onListenStatus(problem);
   }
 
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void {
     this.#options.service.onJoinRequest(frame, request);
-    this.multiRaft.requestTurn();
+    this.multiRaft.requestTurn(); // a turn is one processing pass over the scheduled replicas
   }
 
   /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
@@ -112,10 +125,11 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     try {
       if (kind === PEER_FRAME.raft) this.#inbox.onFrame(from, head, tail);
       else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
+      // The remaining kinds are forwarded client requests and their replies, followed by the snapshot frames.
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);
     } catch (error) {
-      // The local storage engine has failed since the last turn. That is no reason to close the peer's connection.
+      // If the local storage engine has failed, stop this node. Other errors are rethrown, which closes the connection.
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
       fail(error);
     }
@@ -127,8 +141,9 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
     for (const message of decodeControlMessages(head)) {
-      // A node that is repairing its log does not participate in Raft, but still routes client requests. It therefore
-      // needs the shard descriptors (key ranges, members and leaders).
+      // The first three cases also apply while this node does not participate in Raft, for example during log repair.
+      // It still routes client requests, and so needs the shard descriptors (key ranges, members and leaders). A digest
+      // is a summary of the sender's descriptors, from which missed updates are detected.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
       else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
@@ -139,11 +154,15 @@ export class PeerEvents<Waiter> implements NetworkHandler {
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
         this.#onPlacementCommand(from, message);
       else lifecycle.onControlMessage(from, message);
+      // `replicaLost` has two handlers: `lifecycle` above, and the shard's leader, which removes the lost replica.
       if (message.type === 'replicaLost') this.#onPlacementCommand(from, message);
     }
   }
 
-  /** Executes a command to split or move a shard. If the sender's shard map is stale, replies with the descriptor. */
+  /**
+   * Executes a command that splits a shard, or changes its members or its leader. If the command was based on outdated
+   * information, replies with the shard's current descriptor.
+   */
   #onPlacementCommand(from: number, message: ControlMessage): void {
     const { scheduler } = this.#options;
     if (!scheduler.placementCommands.handle(message)) scheduler.descriptorBroadcast.sendDescriptor(from, message.group);

@@ -12,6 +12,7 @@ const FLAP_WINDOW_MS = 60_000;
 export class FlapDetector {
   readonly #links = new Map<number, { readonly incarnation: string; disconnectTimes: readonly number[] }>();
 
+  /** Called with each handshake message (hello) from a peer. */
   onHello(node: number, incarnation: string): void {
     if (this.#links.get(node)?.incarnation !== incarnation) this.#links.set(node, { incarnation, disconnectTimes: [] });
   }

@@ -5,6 +5,7 @@ import { malformed } from '../../proto/table-reader.js';
 import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
+/** `Waiter` is only passed on to `Replica`. */
 export interface InboxOptions<Waiter> {
   readonly nodeId: number;
   readonly find: (groupId: number) => Replica<Waiter> | undefined;
@@ -16,6 +17,7 @@ export interface InboxOptions<Waiter> {
   readonly isParticipating: () => boolean;
   /** Called just before a valid message is passed to the Raft core. */
   readonly onMessage: (replica: Replica<Waiter>, message: Message) => void;
+  /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
 }
 
@@ -54,9 +56,12 @@ export class Inbox<Waiter> {
       if (termError !== null) throw malformed(termError);
       if (!isParticipating() || !acceptsSender(replica, message)) continue;
       try {
+        // `receive` returns null if the replica cannot accept entries now. Raft sends them again.
         const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         onMessage(replica, validated);
+        // A snapshot's file is transferred separately, and the Raft core sees the message only once the file is
+        // complete.
         if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.raft.step(validated);
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;

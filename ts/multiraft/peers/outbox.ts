@@ -12,22 +12,25 @@ import type { Network } from '../../transport/network.js';
 import type { RequestTags } from '../request-tags.js';
 
 const ARENA_BYTES = 1024 * 1024;
-// Records read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would trigger
-// several garbage collections per second, and delay clients. A larger append gets its own buffer.
+// Records (encoded log entries) that are read from disk for a lagging follower are copied into pooled buffers.
+// Allocating new ones would trigger several garbage collections per second, and delay clients. An append that does not
+// fit gets its own buffer.
 const POOLED_BYTES = 256 * 1024;
 const POOLED_MAX = 8;
+/** The frame's fixed prefix, plus an allowance for the encoding around the list of messages. */
 const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
   readonly groupId: number;
   /**
-   * Returns whether an append that waited for a disk read is still valid in the current term and log epoch. The epoch
-   * increases whenever entries in the replica's log are replaced.
+   * Returns whether an append that waited for a disk read is still valid: the replica must still lead in the append's
+   * term, and `epoch`, taken when the append was queued, must still be current.
    */
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
   isAcknowledged(append: Append): boolean;
+  /** The log epoch, which increases whenever entries in the replica's log are replaced. */
   readonly epoch: number;
   /** Called when an append to replica `to` was dropped before it was sent. */
   onSendFailed(to: ReplicaId): void;
@@ -42,14 +45,14 @@ interface QueuedAppend {
 /** The outgoing messages for one node. */
 interface PeerQueue {
   messages: OutgoingMessage[];
-  /** The encoded log entries (records) of the appends, which follow the messages in the frame. */
+  /** The records of the appends, which follow the messages in the frame. */
   tail: Uint8Array[];
   tailBytes: number;
   /** The pooled buffers that `tail` refers to. */
   pooled: Uint8Array[];
-  /** The groups with appends in `messages`, and the recipient of each. */
+  /** The local replicas with appends in `messages`, and the recipient of each. */
   readonly sources: Map<AppendSource, ReplicaId>;
-  /** The groups with a disk read in progress, and the appends that wait for each read. */
+  /** The local replicas with a disk read in progress, and the appends that wait for each read. */
   readonly waiting: Map<AppendSource, QueuedAppend[]>;
 }
 
@@ -63,6 +66,7 @@ interface PeerQueue {
 export class Outbox {
   readonly #network: Network;
   readonly #log: LogStore;
+  /** Gives each asynchronous storage request an id (tag), and routes the response to a callback. */
   readonly #tags: RequestTags;
   /** Keyed by node id. */
   readonly #queues = new Map<number, PeerQueue>();
@@ -71,6 +75,7 @@ export class Outbox {
   #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
   #arenaUsed = 0;
   readonly #pool: Uint8Array[] = [];
+  /** The last result of `#readFromMemory` in this turn, which is reused for the group's other followers. */
   #lastRead: { group: number; from: number; to: number; bytes: Uint8Array } | null = null;
 
   constructor(network: Network, log: LogStore, tags: RequestTags) {
@@ -84,7 +89,7 @@ export class Outbox {
       const queue = this.#queueFor(nodeOf(message.to));
       const hasNoEntries = message.type !== 'append' || message.last === message.index;
       const waiting = hasNoEntries || queue.waiting.size === 0 ? undefined : queue.waiting.get(source);
-      if (hasNoEntries) this.#enqueue(queue, source.groupId, message, null);
+      if (hasNoEntries) this.#enqueue(queue, source.groupId, message, /* bytes */ null);
       else if (waiting !== undefined) waiting.push({ append: message, epoch: source.epoch });
       else this.#enqueueAppend(queue, source, message);
     }
@@ -152,14 +157,15 @@ export class Outbox {
 
   /**
    * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
-   * overwritten, so followers that receive the same records share them. If the arena is too small, `readTail` returns
-   * the negated size that it needs.
+   * overwritten, so followers that receive the same records share them.
    */
   #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
     const lastRead = this.#lastRead;
     if (lastRead !== null && lastRead.group === group && lastRead.from === from && lastRead.to === to)
       return lastRead.bytes;
     for (;;) {
+      // The number of bytes copied, zero if the records are not in memory, or the negated size if the arena is too
+      // small.
       const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
       if (count === 0) return null;
       if (count > 0) {
@@ -196,8 +202,8 @@ export class Outbox {
       }
       if (!source.isAcknowledged(append)) this.#enqueueCopy(queue, source, append, buffer.subarray(start, end));
       for (const next of laterAppends) {
-        // Skip stale and acknowledged appends. Re-reading duplicates at disk speed could starve the follower of new
-        // entries.
+        // Skip appends that are no longer valid, or that the follower has acknowledged in the meantime. Reading such
+        // duplicates from disk would delay the entries that the follower still needs.
         if (!source.mayStillSend(next.append, next.epoch) || source.isAcknowledged(next.append)) continue;
         const waiting = queue.waiting.get(source);
         if (waiting === undefined) this.#enqueueAppend(queue, source, next.append);
@@ -207,6 +213,7 @@ export class Outbox {
     this.#log.fetch(source.groupId, append.index + 1, append.last, LIMITS.peerFrameBytesMax, tag);
   }
 
+  /** @param borrowed - Bytes in the storage engine's buffer, which are valid only during this call. */
   #enqueueCopy(queue: PeerQueue, source: AppendSource, append: Append, borrowed: Uint8Array): void {
     const buffer = borrowed.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
     buffer?.set(borrowed);

@@ -8,11 +8,11 @@ import type { ControlMessageSender } from './control-messages.js';
 import { FlapDetector } from './flap-detector.js';
 
 const REPORT_INTERVAL_MS = 1_000;
-/** Older reports are ignored, because their sender may be paused. */
+/** A report, a node's count of unreachable peers, is ignored after this time, because its sender may be paused. */
 const REPORT_TTL_MS = 2.5 * REPORT_INTERVAL_MS;
 /**
- * How long a node's count must stay above the minimum before its link counts as broken. Nodes notice a peer's failure
- * or return at different times.
+ * How long a node's count must stay above the lowest count of any node before its link is considered broken. The delay
+ * is needed because nodes notice a peer's failure or return at different times.
  */
 const GRACE_MS = 3 * REPORT_INTERVAL_MS;
 /**
@@ -28,7 +28,7 @@ export type ConnectivityMessage = ControlMessage & { type: 'unreachableCount' | 
 
 export interface PartitionDetectorOptions<Waiter> {
   readonly nodeId: number;
-  /** This node's replica of the meta group, whose configuration lists the nodes of the cluster. */
+  /** This node's replica of the meta group, the Raft group whose configuration lists all nodes of the cluster. */
   readonly metaReplica: Replica<Waiter>;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
@@ -43,7 +43,8 @@ export interface PartitionDetectorOptions<Waiter> {
 // Why:     while any node has an unreachable peer, all nodes exchange their counts of unreachable peers. Counts are
 //          compared only between nodes with the same configuration, so a dead node raises all counts equally. A node
 //          with a higher count than another has a broken link, and transfers its leaderships. Leadership cannot cycle,
-//          because each transfer goes to a node with a lower count, and the placement controller does not move it back.
+//          because each transfer goes to a node with a lower count, and leader balancing avoids nodes with a broken
+//          link.
 // Tested:  test/scenarios/shards/partial-partition.test.ts
 /** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
 export class PartitionDetector<Waiter> {
@@ -66,13 +67,14 @@ export class PartitionDetector<Waiter> {
   }
 
   /**
-   * Returns whether `node` has, or recently had, more unreachable peers than another node. The grace period does not
-   * apply here, because that node may already be transferring its leaderships.
+   * Returns whether `node` has, or recently had, more unreachable peers than another node. `GRACE_MS` does not apply
+   * here: `node` may have noticed the problem earlier, and already be transferring its leaderships.
    */
   hasBrokenLink(node: number): boolean {
     return this.#brokenAt.has(node) || this.#worseSince.has(node);
   }
 
+  /** Records a peer's count, or handles its `reconnect` request by closing the link, which is then dialled again. */
   onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
     const { network } = this.#options;
     if (message.type === 'unreachableCount') {
@@ -91,6 +93,7 @@ export class PartitionDetector<Waiter> {
     const connected = peers.filter((node) => network.connected(node));
     this.flapDetector.keepOnly(peers);
     this.#notifyOneWayLinks(peers.filter((node) => !connected.includes(node)));
+    // A peer whose link breaks repeatedly (flaps) counts as unreachable even while it is connected.
     const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
     for (const [node, { at }] of this.#unreachableCounts)
       if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaReplica.confIndex !== this.#confIndex)
@@ -113,6 +116,7 @@ export class PartitionDetector<Waiter> {
           confIndex: this.#confIndex,
           count,
         });
+    // Yield only if this check found the link broken, not during the hold-down time after it has recovered.
     if (this.#brokenAt.get(nodeId) === now)
       for (const replica of this.#options.replicas()) this.#yieldLeadership(replica, count);
   }
@@ -145,6 +149,7 @@ export class PartitionDetector<Waiter> {
     const candidates = raft.conf.voters.filter(
       (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(raft.healthOf(replicaId)),
     );
+    // `some` stops at the first voter to which a transfer can start.
     if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee)))
       replica.schedule();
   }

@@ -27,7 +27,10 @@ export interface PeerInfo {
   error: PeerError | null;
 }
 
-/** Tracks what each peer has reported about itself, and how long it has been disconnected. */
+/**
+ * Tracks what each peer has reported about itself, and how long it has been disconnected. The keys are node ids. Their
+ * type is `ReplicaId` because they also identify the nodes' replicas in the Raft group of all nodes.
+ */
 export class PeerTable {
   readonly peers = new Map<ReplicaId, PeerInfo>();
   readonly #clock: Clock;
@@ -61,7 +64,9 @@ export class PeerTable {
     return [...this.peers].filter(([, { levelMax }]) => levelMax > 0 && levelMax < levelNumber).map(([node]) => node);
   }
 
-  /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
+  /**
+   * The text of a warning from an authenticated peer that a second process runs as this node. Empty if there is none.
+   */
   get duplicateNodeWarning(): string {
     const errors = [...this.peers.values()].map(({ error }) => error);
     return (
@@ -73,8 +78,8 @@ export class PeerTable {
   }
 
   /**
-   * Returns whether the peer has refused this node as a non-member. A refusal because of a wrong data directory does
-   * not count; it has a non-zero `subjectNode`.
+   * Returns whether the peer has refused this node because it is not a cluster member. The same error code also reports
+   * a wrong data directory; `subjectNode` is then the node that has that directory, instead of zero.
    */
   isRejectedBy(node: ReplicaId): boolean {
     const error = this.peers.get(node)?.error;

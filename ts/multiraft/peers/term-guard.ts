@@ -8,10 +8,11 @@ const TERM_JUMP_MAX = 2 ** 32;
 // Claim:   a correct replica is never refused for its term, and no single message can exhaust the remaining terms.
 // Why:     a term starts when a replica campaigns, which happens once per election timeout (at least 10 ms) or on a
 //          leadership transfer. Even seven replicas that never win start less than one term per millisecond. A running
-//          replica thus sees at most one new term per elapsed millisecond, and one that was down at most
-//          `TERM_JUMP_MAX`. With a one-second election timeout, that is over a century of elections.
-// Assumes: the clock is monotonic. The downtime before a start is unknown, so each process starts with the full
-//          allowance. An attacker with peer credentials could use that to exhaust the terms in two million restarts.
+//          replica thus sees at most one new term per elapsed millisecond. A replica that was down has missed at most
+//          `TERM_JUMP_MAX` terms, which is over a century of elections with a one-second election timeout.
+// Assumes: the clock is monotonic. The downtime before a start is unknown, so each process start allows a jump of
+//          `TERM_JUMP_MAX`. An attacker with peer credentials would need two million restarts to exhaust the 2^53
+//          terms.
 // Tested:  test/multiraft/term-guard.test.ts, test/kv/hostile-peer.test.ts
 /** Bounds how far a group's term can have risen, using a token bucket that refills by one term per millisecond. */
 export class TermGuard {

@@ -8,9 +8,13 @@ import type { ControlMessageSender } from '../peers/control-messages.js';
 const DIGEST_INTERVAL_MS = 1_000;
 
 export interface AntiEntropyOptions {
-  /** Every control message names a group. Digests name the meta group, of which every node is a member. */
+  /**
+   * The id of the meta group, the Raft group of which every node is a member. Digests belong to no shard, but every
+   * message must name a group, so they name this one.
+   */
   readonly metaGroupId: number;
   readonly shardMap: ShardMapCache;
+  /** Sends messages to other nodes outside the Raft protocol. They may be lost. */
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
 }
@@ -31,7 +35,10 @@ export class AntiEntropy {
     this.#options = options;
   }
 
-  /** Sends nothing if this node knows only one group. If it has missed a split, a peer starts the exchange. */
+  /**
+   * Sends the digest of the whole shard map to all peers, if it is due. A node that knows only one group sends nothing:
+   * either no shard has been split off yet, or a peer that knows more groups starts the exchange.
+   */
   tick(now: number): void {
     if (now - this.#lastSentAt < DIGEST_INTERVAL_MS) return;
     this.#lastSentAt = now;
@@ -45,7 +52,7 @@ export class AntiEntropy {
     if (shardMap.groupCount > 1) this.#sendDigest(node, shardMap.digest.buckets);
   }
 
-  /** Handles a peer's digest. `sums` is either one digest of its whole shard map, or one digest per bucket. */
+  /** Handles a peer's `digests`: either a single one of its whole shard map, or one per bucket. */
   onDigest(from: number, sums: readonly number[]): void {
     const { shardMap, controlMessages } = this.#options;
     const { total, buckets } = shardMap.digest;

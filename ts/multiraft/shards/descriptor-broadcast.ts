@@ -11,19 +11,22 @@ import type { Replica } from '../replica.js';
 /** How often the sizes of active shards are measured. */
 const MEASURE_INTERVAL_MS = 5_000;
 
+/** The type parameter `Waiter` is only passed through to `Replica`. */
 export interface DescriptorBroadcastOptions<Waiter> {
   readonly nodeId: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
+  /** Returns the local replica of a group, if there is one. */
   readonly find: (groupId: number) => Replica<Waiter> | undefined;
 }
 
 /** The values whose change triggers a broadcast. */
 interface BroadcastState {
-  /** Zero if this node was not the leader. */
+  /** The term in which this node led the group. Zero if it was not the leader. */
   readonly term: number;
+  /** The log index of the group's configuration. */
   readonly confIndex: number;
   readonly splitCount: number;
   readonly sizeClass: number;
@@ -46,7 +49,10 @@ export class DescriptorBroadcast<Waiter> {
     this.#options = options;
   }
 
-  /** Called on each tick. */
+  /**
+   * Updates the size classes of the shards that this node leads, if that is due. Called on each tick. An *established*
+   * leader is one that has applied its no-op entry.
+   */
   measureSizes(now: number, activeReplicas: Iterable<Replica<Waiter>>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
     this.#measuredAt = now;
@@ -60,8 +66,9 @@ export class DescriptorBroadcast<Waiter> {
   }
 
   /**
-   * Broadcasts the changed descriptors of the replicas that have just run. A follower broadcasts only once after it
-   * starts, in case no other node knows the group. Returns whether the local shard map has changed.
+   * Broadcasts the changed descriptors of the replicas that were processed in this event-loop iteration. A follower
+   * broadcasts only once after it starts, in case no other node knows the group. Returns whether the local shard map
+   * has changed.
    */
   broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
@@ -129,11 +136,16 @@ export class DescriptorBroadcast<Waiter> {
 
   #broadcast(descriptor: ShardDescriptor): void {
     const { shardMap, connectedPeers, controlMessages } = this.#options;
+    // Nothing is sent if the descriptor adds nothing to the local shard map.
     if (!shardMap.merge(descriptor)) return;
     const merged = shardMap.rawDescriptor(descriptor.group) ?? descriptor;
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'descriptor', ...merged });
   }
 
+  /**
+   * Returns null if the replica has no state yet. The result's `system` marks the group that holds cluster metadata
+   * instead of user keys, and `origin` describes the split that created the shard.
+   */
   #buildDescriptor({ groupId, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;

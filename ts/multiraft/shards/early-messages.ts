@@ -3,6 +3,10 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message, VoteRequest } from '../../raft/messages.js';
 
 const VOTE_TTL_MS = 2_000;
+/**
+ * The number of groups for which messages are remembered. Beyond it all are forgotten, which is safe, because Raft
+ * retries.
+ */
 const GROUPS_MAX = 4_096;
 const VOTES_MAX = 8; // per group; only the latest request of each candidate is kept
 
@@ -14,7 +18,7 @@ interface BufferedVote {
 /**
  * Handles messages that arrive before their replica exists. That happens because a shard split creates a new group, and
  * nodes apply the split at different times. Vote requests are buffered, which Raft sees as network delay. A leader's
- * messages are dropped, and only the sender is remembered.
+ * messages are dropped, but its node is remembered, so that it can be asked to resend once the replica exists.
  */
 export class EarlyMessages {
   readonly #clock: Clock;

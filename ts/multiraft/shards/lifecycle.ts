@@ -13,14 +13,18 @@ import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
+/** The type parameter `Waiter` is only passed through to `Replica`. */
 export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
   readonly controlMessages: ControlMessageSender;
   /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly isParticipating: () => boolean;
+  /** Returns the local replica of any group, including the meta group. */
   readonly find: (group: number) => Replica<Waiter> | undefined;
   /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
-  /** Returns the nodes that have a replica of the group, according to the shard map. */
+  /**
+   * Returns the nodes that have a replica of the group, according to this node's cache of all shards (the shard map).
+   */
   readonly nodesOf: (group: number) => readonly number[];
   readonly onReplicaAdded: (localReplica: Replica<Waiter>) => void;
   readonly onReplicaRemoved: (localReplica: Replica<Waiter>) => void;
@@ -47,6 +51,9 @@ const NO_KEY = new Uint8Array(0);
  * A replica is created on request of its group's leader, or when a local *parent* group splits off part of its key
  * range into a *child* group. It is destroyed after a membership change has removed it, and its id is never used again.
  * A *lost* replica may have lost data, and stays stopped until its group has removed it.
+ *
+ * A replica id combines the node id with an *ordinal*, which is zero for a group's original members and grows with each
+ * addition. A later replica on the same node thus has a higher id. Zero stands for no replica.
  *
  * SAFETY: a replica was removed, but some node does not know that yet.
  * Claim:   no replica ever votes or acknowledges under that id again.
@@ -88,7 +95,9 @@ export class ReplicaLifecycle<Waiter> {
       if (group === metaGroupId || savedConf === undefined) continue;
       const conf = decodeGroupConf(savedConf);
       const replicaId = replicaOnNode(conf, node);
-      if (isMetaLogDamaged || damaged !== undefined) this.#lostReplicas.add(group, replicaId || makeReplicaId(node, 0));
+      // Damage to the meta group's log casts doubt on the whole data directory, so every shard replica counts as lost.
+      if (isMetaLogDamaged || damaged !== undefined)
+        this.#lostReplicas.add(group, replicaId || makeReplicaId(node, /* ordinal */ 0));
       else if (
         this.#creationGuard.isUntouchedSinceSplit(recovery) &&
         conf.parent !== 0 &&
@@ -117,10 +126,12 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Called before the meta group's log repair is marked complete. If this node may have lost a replica of the shard
-   * that was split off the meta group, writes a tombstone for it. Returns true once the repair may complete.
+   * Called before the meta group's log repair is marked complete. The node may have had a replica of `FIRST_SHARD`, the
+   * only child of the meta group, and lost every trace of it. Writes a tombstone for that replica, so that replaying
+   * the split cannot create it again. Returns true once the repair may complete.
    */
   tombstoneLostReplicas(): boolean {
+    // Null if it is not known yet whether the meta group has split, and zero if it has not.
     const { replicaToTombstone } = this.#creationGuard;
     const isKnown =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
@@ -142,6 +153,7 @@ export class ReplicaLifecycle<Waiter> {
         this.#deleteReplica(group, replicaId);
         continue;
       }
+      // The child's log starts after the split entry, and continues the parent's expiry clock and revision counter.
       const position = {
         compactedIndex: index,
         compactedTerm: term,
@@ -191,6 +203,7 @@ export class ReplicaLifecycle<Waiter> {
     const shard = this.#shards.get(message.group);
     if (message.type === 'replicaMissing' && shard !== undefined) this.#requestCreation(from, shard);
     else if (message.type === 'replicaCreated' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
+    // `acceptsSender` is called only for its side effect: it sends a removal notice if that replica was removed.
     else if ((message.type === 'checkMembership' || message.type === 'replicaLost') && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
     else if (message.type === 'createReplica') this.#onCreateRequest(from, message, shard);
@@ -204,8 +217,8 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Destroys the replicas that were removed from their groups. Idle replicas that have stopped ticking are skipped,
-   * because they have a leader that counts them as members.
+   * Destroys the replicas that were removed from their groups. Only `activeReplicas` are checked: an idle replica that
+   * has stopped ticking has a leader that counts it as a member.
    */
   tick(activeReplicas: Iterable<Replica<Waiter>>): void {
     this.#lostReplicas.tick();
@@ -220,8 +233,9 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Asks the peers whether a leaderless replica is still a member. A removed replica does not receive the entry that
-   * removes it. The members that it knows may be gone too, so the nodes in the shard map are asked as well.
+   * Asks the peers whether a leaderless replica is still a member, because a removed replica may never receive the
+   * entry that removes it. The members in its configuration may be gone too, so the nodes in the shard map are asked as
+   * well.
    */
   #checkMembership(shard: LocalShard<Waiter>): void {
     const { localReplica, members } = shard;
@@ -247,6 +261,7 @@ export class ReplicaLifecycle<Waiter> {
     const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
     if ((raft.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
     const isVoter = raft.conf.isVoter(replicaId);
+    // The learner will start with an empty log, so reset the leader's progress for it.
     if (!isVoter) localReplica.onPeerLostLog(node);
     const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
@@ -262,8 +277,8 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   /**
-   * Resends to a newly created replica at once, because earlier messages to it were dropped. Its log may contain
-   * another split, whose child should not have to wait for a heartbeat.
+   * Resets the leader's progress for a newly created replica, so that the entries which it missed are resent at once.
+   * They may contain another split, whose child should not have to wait for a heartbeat.
    */
   #onPeerReplicaCreated(node: number, { localReplica }: LocalShard<Waiter>): void {
     if (localReplica.raft.role !== 'leader') return;
@@ -287,10 +302,10 @@ export class ReplicaLifecycle<Waiter> {
     const { stateMachine, log } = this.#options.storage;
     const startKey = Buffer.from(start, 'latin1');
     if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
-    // Check this after the key ranges: the storage engine may split one of them concurrently, and this group may
-    // descend from the resulting child.
+    // Wait if a split has just shrunk a local key range, but its child is not in `#shards` yet: `isSplitPending` saw
+    // neither, and `group` may descend from that child. Splits run on another thread, so this check must come second.
     if (this.#options.storage.hasUnreportedSplitChild()) return;
-    // A split has just created the group, and the next turn starts its replica.
+    // A split has just created the group, and `onSplitsApplied` is about to start its replica.
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
@@ -304,7 +319,7 @@ export class ReplicaLifecycle<Waiter> {
 
   /**
    * Yields each local group with its start key. Includes groups that are being deleted, because one of their splits may
-   * not have been written to the store yet.
+   * not have been written to the state machine yet.
    */
   *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
     yield [this.#options.metaGroupId, NO_KEY];
@@ -322,8 +337,8 @@ export class ReplicaLifecycle<Waiter> {
     const { group } = recovery;
     const replicaId = replicaOnNode(conf, node);
     if (replicaId === 0) {
-      // This node joined the parent after the split, or has left this group. The local data belongs to no current
-      // member.
+      // This node is not a member: it joined the parent after the split, or has left this group. Delete the local data,
+      // and tombstone the highest id that this node can have had in the group.
       this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId) - 1)));
       return null;
     }

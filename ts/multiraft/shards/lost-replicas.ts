@@ -14,12 +14,13 @@ const REPORT_INTERVAL_MS = 1_000;
 // SAFETY: a shard replica may have lost votes or acknowledged entries, because its node's log is corrupt or was rolled
 // back.
 // Claim:   no entry that the group committed with this replica's help is lost.
-// Why:     the replica is not run, so it neither votes nor acknowledges. At least floor(n / 2) other members have each
-//          such entry, and every quorum without this replica includes one of them. Any new leader therefore has all
-//          those entries, and removes the replica with a later one. The group then gets an empty replica with a new id.
+// Why:     the replica is not run, so it neither votes nor acknowledges. Of the n voters, at least floor(n / 2) others
+//          have each such entry, and every quorum without this replica includes one of them. Any new leader therefore
+//          has all those entries. The leader removes the replica by a membership change, and the group later gets an
+//          empty replica with a new id.
 // Assumes: the storage engine reports the damage at each start until the replica's data is deleted, which happens after
 //          its removal. A group that has no quorum without this replica waits for its other members. If those are lost
-//          too, it needs `eraft recover`.
+//          too, the operator must run `eraft recover`.
 // Tested:  test/embed/data-dir.test.ts
 /** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
 export class LostReplicas {
@@ -33,6 +34,7 @@ export class LostReplicas {
 
   add(group: number, replicaId: ReplicaId): void {
     this.#replicaIdByGroup.set(group, replicaId);
+    // Report on the next tick.
     this.#lastReportAt = Number.NEGATIVE_INFINITY;
   }
 
@@ -41,7 +43,8 @@ export class LostReplicas {
   }
 
   /**
-   * Stops tracking the group's lost replica if its id is at most `upTo`. Returns that id, or zero if none was removed.
+   * Handles the notice that the group has removed all of this node's replicas with ids up to `upTo` (later replicas
+   * have higher ids). If that includes the lost replica, stops tracking it and returns its id. Otherwise returns zero.
    */
   removeUpTo(group: number, upTo: ReplicaId): ReplicaId {
     const replicaId = this.#replicaIdByGroup.get(group) ?? 0;

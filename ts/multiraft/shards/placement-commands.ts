@@ -6,7 +6,11 @@ import type { MembershipChanges, PlacementChange } from '../membership/changes.j
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
 
-/** Requests a membership change that supersedes any earlier request with the same `key`. */
+/**
+ * Requests a membership change that supersedes any earlier request with the same `key`. `latest` maps each key to a
+ * unique token of its newest request. The queue drops a request once `isLatest` returns false, and calls the last
+ * callback when the request has finished.
+ */
 function requestLatest(
   changes: MembershipChanges,
   change: PlacementChange,
@@ -22,11 +26,13 @@ function requestLatest(
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or drop
  * a replica that has lost data. The sender repeats each command until it has taken effect.
+ *
+ * The type parameter `Waiter` is only passed through to `Replica`.
  */
 export class PlacementCommandHandler<Waiter> {
   readonly #metaGroupId: number;
   readonly #findReplica: (groupId: number) => Replica<Waiter> | undefined;
-  /** The token of the latest request for each key. */
+  /** The tokens for `requestLatest`. The key is `group` for a move, and `group/replica` for a drop. */
   readonly #latestRequests = new Map<string, object>();
   readonly #groupExists: (groupId: number) => boolean;
   readonly #stateMachine: StateMachine;
@@ -44,11 +50,12 @@ export class PlacementCommandHandler<Waiter> {
     this.#findReplica = findReplica;
   }
 
-  /** Returns false if the command was based on outdated information about the shard. */
+  /** Returns false if the command was based on outdated information about the shard, such as its leader. */
   handle(command: ControlMessage): boolean {
     const replica = this.#findReplica(command.group);
     if (replica?.raft.role !== 'leader') return false;
     let isUpToDate = true;
+    // `id` is the group id for the new shard, and `origin` records why the shard is split.
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
     if (command.type === 'split' && isUpToDate)
       replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
@@ -56,6 +63,7 @@ export class PlacementCommandHandler<Waiter> {
       replica.transferLeadership(replicaOnNode(replica.conf, command.node));
     else if (command.type === 'place') isUpToDate = this.#place(replica, command);
     else if (command.type === 'replicaLost') this.#drop(replica, command.replica);
+    // Have the event loop process the replica, so that the command takes effect.
     replica.schedule();
     return isUpToDate;
   }
@@ -71,8 +79,8 @@ export class PlacementCommandHandler<Waiter> {
   }
 
   /**
-   * Returns whether the shard still ends at the key that the command expects. A split key that was computed before
-   * another split is no longer valid.
+   * Returns whether the shard still ends at the key that the command expects, if it names one. A different end means
+   * that the shard has split since the command's split key was chosen.
    */
   #hasExpectedEnd({ group: groupId, end }: ControlMessage & { type: 'split' }): boolean {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));

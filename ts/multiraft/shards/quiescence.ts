@@ -1,5 +1,7 @@
 // An idle Raft group *quiesces*, as in CockroachDB: its replicas stop ticking and exchanging heartbeats, so that a node
-// can host many groups. New work *unquiesces* it.
+// can host many groups. New work *unquiesces* it. The leader sends `quiesce`, and each follower agrees with `quiesced`.
+//
+// The type parameter `Waiter` is only passed through to `Replica`.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -9,7 +11,7 @@ import type { Replica } from '../replica.js';
 
 /** How long a group must be idle before it quiesces. */
 const IDLE_MS = 1_000;
-/** How often the leader of a quiescent group asks its followers to confirm again. */
+/** How often the leader of a quiescent group repeats its `quiesce` request, to show that it still leads. */
 const RECONFIRM_INTERVAL_MS = 60_000;
 
 export interface QuiescenceOptions {
@@ -21,7 +23,9 @@ export interface QuiescenceOptions {
 
 export type QuiesceMessage = ControlMessage & { type: 'quiesce' | 'quiesced' | 'unquiesce' };
 
-/** The message types that unquiesce a follower, because they need more than a reply. */
+/**
+ * The message types that unquiesce a follower. Unlike a heartbeat, they mean that the log or the leader is changing.
+ */
 const UNQUIESCING_MESSAGES: ReadonlySet<Message['type']> = new Set([
   'append',
   'snapshot',
@@ -44,16 +48,16 @@ interface QuiesceRequest {
 }
 
 // SAFETY: quiescent groups do not tick.
-// Claim:   a group whose leader fails elects a new one within an election timeout plus an election, as if it had
-//          ticked. Quiescence affects only timing, never Raft's safety.
-// Why:     a leader asks to quiesce only if its group is idle, and all reachable members have and have committed its
-//          whole log. Once they agree, all of them stop ticking. A follower then considers its leader alive as long as
-//          frames arrive from the leader's node, which sends keep-alives. The group unquiesces on a Raft message, on a
-//          request to its leader, or when a member's node disconnects or reconnects. Skipped ticks look like a process
-//          pause to Raft, and votes, quorums and terms are unchanged.
-// Assumes: a connection ends with its process, so a restarted node is not mistaken for the former leader. If a leader
-//          silently steps down and cannot campaign, its followers notice only when its once-a-minute confirmation fails
-//          to arrive.
+// Claim:   a group whose leader fails elects a new one as fast as if it had ticked. Quiescence affects only timing,
+//          never Raft's safety.
+// Why:     a leader asks to quiesce only if its group is idle, and its whole log is replicated and committed on all
+//          reachable members. Once they agree, all of them stop ticking. A follower then considers its leader alive as
+//          long as any traffic arrives from the leader's node, which sends keep-alives. The group unquiesces on a Raft
+//          message, on a request to its leader, or when a member's node disconnects or reconnects. Skipped ticks look
+//          like a process pause to Raft, and votes, quorums and terms are unchanged.
+// Assumes: a connection ends with its process, so a restarted node is not mistaken for the former leader. One case is
+//          slower: if a leader steps down while its node stays connected, and does not campaign, its followers notice
+//          only when its periodic `quiesce` request (`RECONFIRM_INTERVAL_MS`) fails to arrive.
 // Tested:  test/kv/quiescence.test.ts
 /** Decides which replicas are active and tick, and which are quiescent. */
 export class Quiescence<Waiter> {
@@ -88,7 +92,7 @@ export class Quiescence<Waiter> {
     const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
     this.unquiesce(replica);
-    // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
+    // Wake the leader too. The candidate may be unable to reach it, and it would then be deposed without noticing.
     if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
       this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'unquiesce', group });
   }
@@ -99,8 +103,8 @@ export class Quiescence<Waiter> {
   }
 
   /**
-   * Called after a replica has processed its work. Unquiesces it if it now has no leader, has an unhealthy disk, or is
-   * a leader that is no longer idle.
+   * Called after the event loop has processed a replica. Unquiesces the replica if it now has no leader, has an
+   * unhealthy disk, or is a leader that is no longer idle.
    */
   afterTurn(replica: Replica<Waiter>): void {
     const { role, leader } = replica.raft;
@@ -121,7 +125,7 @@ export class Quiescence<Waiter> {
     this.activeReplicas.delete(replica);
   }
 
-  /** Records that a frame has arrived from `node`. */
+  /** Records that traffic has arrived from `node`. */
   markAlive(node: number): void {
     this.#lastSeenAt.set(node, this.#options.clock.now());
   }
@@ -151,6 +155,8 @@ export class Quiescence<Waiter> {
       if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
       for (const replica of [...replicas]) if (replica.raft.role !== 'leader') this.unquiesce(replica);
     }
+    // When reconfirmation is due, a leader repeats its request, and unquiesces if the replies take longer than an
+    // election timeout. A follower unquiesces if no request arrives for another whole interval.
     for (const [replica, since] of this.#quiescentSince) {
       const lateMs = now - since - RECONFIRM_INTERVAL_MS;
       if (lateMs <= 0) break;
@@ -170,7 +176,7 @@ export class Quiescence<Waiter> {
     if (message.type === 'quiesce') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
       if (!replica.isCaughtUp) {
-        replica.applyNow(); // so that it can agree to the next request
+        replica.applyNow(); // apply the backlog, so that this follower can agree to the leader's next request
         return;
       }
       this.#quiesce(replica);
@@ -186,9 +192,11 @@ export class Quiescence<Waiter> {
   #requestQuiesce(replica: Replica<Waiter>, now: number): void {
     const { raft, groupId: group, conf } = replica;
     const { term, lastIndex: index } = raft;
-    this.#idle.set(replica, { since: now, index }); // repeats the request if a follower does not reply
+    // restart the idle period, so that `tick` asks again if a follower does not reply
+    this.#idle.set(replica, { since: now, index });
     const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
+    // `voteResult` serves as a quorum test below: it returns 'won' if the predicate holds for a quorum.
     const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
     if (raft.conf.voteResult(isReachable) !== 'won') return;
@@ -197,6 +205,7 @@ export class Quiescence<Waiter> {
     if (pendingNodes.size === 0) this.#quiesce(replica);
   }
 
+  /** Makes a replica quiescent. It may already be, so `unquiesce` is called first to clear its bookkeeping. */
   #quiesce(replica: Replica<Waiter>): void {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);

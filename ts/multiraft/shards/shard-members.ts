@@ -8,12 +8,15 @@ import type { KnownMembers } from '../membership/recovery-quorum.js';
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * The members of a shard's Raft group. They are plain replica ids, so several methods have nothing to do. Node
- * identity, addresses and data loss are tracked once per node, by `Membership`.
+ * The members of a shard's Raft group. Shard members are plain replica ids: node identity, addresses and data loss are
+ * tracked once per node, by `Membership`. That class implements the same interface, and the methods that are empty here
+ * exist for its sake.
  */
 export class ShardMembers implements GroupMembers {
   readonly id: ReplicaId;
+  /** The version of this software. */
   readonly build: Build;
+  /** The payload of a new leader's no-op entry, which shards do not use. */
   readonly noopPayload = NO_BYTES;
   #conf: GroupConf;
   #index: number;
@@ -43,6 +46,10 @@ export class ShardMembers implements GroupMembers {
     return !this.#conf.members.has(this.id);
   }
 
+  /**
+   * Makes the committed configuration at `index` current, unless a later one already is. Returns the members to
+   * disconnect, of which a shard never has any.
+   */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[] {
     if (index > this.#index) {
       this.#conf = conf;
@@ -57,6 +64,7 @@ export class ShardMembers implements GroupMembers {
 
   onBecomeLeader(): void {}
 
+  /** Returns null, because shard members have no details, such as addresses, that a leader must keep up to date. */
   pendingUpdate(): GroupConf | null {
     return null;
   }
@@ -64,7 +72,10 @@ export class ShardMembers implements GroupMembers {
   onConfProposed(): void {}
 }
 
-/** Returns the id of the member on `node`, or zero if there is none. If there are two, returns the newer one. */
+/**
+ * Returns the id of the member on `node`, or zero if there is none. While a replica is being replaced, a node can have
+ * two members. The newer one, which has the higher id, is then returned.
+ */
 export function replicaOnNode({ members }: Pick<GroupConf, 'members'>, node: number): ReplicaId {
   return Math.max(0, ...[...members.keys()].filter((id) => nodeOf(id) === node));
 }

@@ -15,9 +15,10 @@ export interface SplitChild {
 // Claim:   the child always reaches a quorum, every member is eventually created, and no replica leads without the
 //          state from the split.
 // Why:     the parent makes no membership change, and does not leave a joint configuration, until the child has
-//          committed an entry. Both thus have members on the same nodes, and each node creates its replica when it
-//          applies the split. A node that skips the split by installing a snapshot is asked to create an empty replica
-//          (`ReplicaLifecycle`). That replica votes, but does not campaign until it has received the state.
+//          committed an entry. Until then, parent and child thus have members on the same nodes. Each of those nodes
+//          creates the child's replica when it applies the split. A node that skips the split by installing a snapshot
+//          is asked to create an empty replica (`ReplicaLifecycle`). That replica votes, but does not campaign until it
+//          has received the state.
 // Assumes: a leader changes members only after applying the entries of earlier terms, so it knows all earlier splits.
 //          Pending children are known again after a restart, because a child's first configuration names its parent.
 // Tested:  test/kv/splits.test.ts, test/kv/split-races.test.ts
@@ -42,7 +43,9 @@ export class SplitTracker {
     this.#pendingChildren = [...this.#pendingChildren, child];
   }
 
-  /** Returns whether the last split entry is in `(applied, target]`. */
+  /**
+   * Returns whether applying the log from index `applied` (exclusive) to `target` (inclusive) includes the last split.
+   */
   hasSplitToApply(applied: number, target: number): boolean {
     return applied < this.#lastSplitIndex && this.#lastSplitIndex <= target;
   }
@@ -60,14 +63,20 @@ export class SplitTracker {
 }
 
 /**
- * Returns the first configuration of a split child. It has the same replicas as the parent at the time of the split.
+ * Returns the first configuration of a split child, which has the ids and roles of the members in the parent's `conf`.
+ * Node details (data directory ids and addresses) and the automatic split limits are cleared, because only the meta
+ * group, which holds the cluster's metadata, stores them.
+ *
+ * @param parent - The parent's group id.
+ * @param origin - Records which shard was split, and why.
  */
 export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
   const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role, address: '' }] as const);
   return {
     ...conf,
     members: new Map(members),
-    nextId: Math.max(conf.nextId, makeReplicaId(0, 1)),
+    // A replica id combines a node id with an ordinal. The original members have ordinal 0, so later ones start at 1.
+    nextId: Math.max(conf.nextId, makeReplicaId(/* node */ 0, /* ordinal */ 1)),
     parent,
     origin,
     splitLimits: undefined,

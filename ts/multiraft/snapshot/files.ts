@@ -16,7 +16,7 @@ export interface SnapshotInfo extends OfferedSnapshot {
   readonly time: number;
   /** The revision (sequence number) that the first command after the snapshot may receive. */
   readonly nextRevision: number;
-  /** The encoded configuration of the replica that created it. Empty if there is none. */
+  /** The encoded membership configuration, as the replica that created the snapshot knew it. Empty if there is none. */
   readonly conf: Uint8Array;
 }
 
@@ -26,22 +26,25 @@ export type Callback<T> = (error: EraftError | null, value: T | null) => void;
 /**
  * The snapshot files of one replica. At most one is being created, one received and one installed at a time.
  *
- * A failed operation has either changed nothing or failed the storage engine, which reports that separately.
+ * An operation that fails has normally changed nothing. Otherwise the whole storage engine has failed, and reports that
+ * separately.
  */
 export interface SnapshotFiles {
   /**
-   * Returns the most recently created or received snapshot, or null if there is none. Older snapshots are deleted, as
-   * is this one once the log is compacted past it. A pinned snapshot is never deleted.
+   * Returns the most recently created or received snapshot, or null if there is none. Older snapshots are deleted
+   * automatically, and so is the latest one once the log is compacted past it.
    */
   latest(): SnapshotInfo | null;
+  /** Prevents the deletion of a snapshot until `unpin` is called. */
   pin(id: string): void;
   unpin(id: string): void;
   /** Creates a snapshot at the current applied index. Entries continue to be applied while it is written. */
   create(done: Callback<SnapshotInfo>): void;
   /**
-   * Opens a snapshot as a stream, without storing a file, and passes the stream id to `done`. The stream contains the
-   * current applied state. If `source` is given, it instead contains one group's part of a point-in-time view of
-   * several shards (a cross-shard snapshot), which `source` identifies.
+   * Opens a snapshot as a stream for a backup, without storing a file, and passes the stream id to `done`. By default,
+   * the stream contains this replica's applied state.
+   * @param source - Streams the shard `group` instead, as of the cross-shard snapshot (a point-in-time view of several
+   *   shards) with the id `snapshotId`.
    */
   openStream(done: Callback<number>, source?: { readonly snapshotId: number; readonly group: number }): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
@@ -58,7 +61,8 @@ export interface SnapshotFiles {
    */
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void;
   /**
-   * Replaces the state machine and the log with a complete snapshot, and saves `conf` with it. Safe against crashes.
+   * Replaces the state machine and the log with the complete snapshot at `position`, and saves the encoded membership
+   * `conf` with it. An installation that a crash interrupts resumes on the next start.
    */
   install(position: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void;
 }

@@ -1,22 +1,25 @@
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
-/** The log kept for a recovering follower is at most this many times `maxLogBytes`. */
+/** The log kept for a recovering follower is at most this many times the configured log size limit, `maxLogBytes`. */
 const LOG_LIMIT_FACTOR_MAX = 8;
 
 interface RecoveringFollower {
   /** The number of snapshots tried for this follower, including one that is still being created. */
   readonly attempts: number;
-  /** True while the latest of them is being created. */
+  /** True while the snapshot for the current attempt is being created. */
   readonly awaitsCreation: boolean;
-  /** The index of the latest snapshot, and later the follower's match index. */
+  /**
+   * The follower needs the entries after this index. It is first a lower bound for the index of the snapshot being
+   * created, then the index of the snapshot being sent, and finally the follower's match index.
+   */
   index: number;
 }
 
 /**
  * Retains the log for followers that recover from a snapshot, until they have caught up.
  *
- * SAFETY: the store is large, and the log grows quickly during the transfer.
+ * SAFETY: the snapshot is large, and the log grows quickly during the transfer.
  * Claim:   a follower that can receive faster than clients write eventually catches up, whatever the configured limits.
  * Why:     the entries after its snapshot are kept, up to a limit. If they are compacted anyway, the next snapshot is
  *          sent twice as fast, and the limit doubles, up to `LOG_LIMIT_FACTOR_MAX`. Eventually a snapshot arrives in
@@ -28,27 +31,29 @@ export class SnapshotLogRetention {
   readonly #followers = new Map<ReplicaId, RecoveringFollower>();
 
   /**
-   * Called when the snapshot at `index` starts being sent to a follower. Resending the same snapshot is not a new
-   * attempt, because compaction did not cause the failure.
+   * Called when the snapshot at `index` starts being sent to a follower. Resending the same snapshot, for example after
+   * a network error, is not a new attempt: only a snapshot that compaction has outdated raises the limits.
    */
   onTransferStarted(followerId: ReplicaId, index: number): void {
     const previous = this.#followers.get(followerId);
     if (previous !== undefined && index <= previous.index && !previous.awaitsCreation) return;
+    // If the snapshot was awaited, `onAwaitingSnapshot` has already counted this attempt.
     const attempts = previous === undefined ? 1 : previous.attempts + (previous.awaitsCreation ? 0 : 1);
     this.#followers.set(followerId, { attempts, awaitsCreation: false, index });
   }
 
   /**
-   * Called when a new snapshot must be created for a follower. Retains the log after it, and counts a new attempt if
-   * the previous snapshot became outdated.
+   * Called repeatedly while a follower waits for a new snapshot to be created. Counts one attempt, and retains the log
+   * after that snapshot.
    *
-   * @param latestIndex - The index of the latest snapshot, or zero if there is none.
-   * @param nextIndexMin - A lower bound for the index of the next snapshot.
+   * @param latestIndex - The index of the latest existing snapshot, or zero if there is none.
+   * @param nextIndexMin - A lower bound for the index of the new snapshot.
    */
   onAwaitingSnapshot(followerId: ReplicaId, latestIndex: number, nextIndexMin: number): void {
     const previous = this.#followers.get(followerId);
     if (previous !== undefined && latestIndex < previous.index) return;
-    const index = Math.max(nextIndexMin, latestIndex + 1); // Makes repeated calls return early until the next snapshot exists.
+    // An index above `latestIndex` makes repeated calls return early until the new snapshot exists.
+    const index = Math.max(nextIndexMin, latestIndex + 1);
     this.#followers.set(followerId, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
   }
 
@@ -73,7 +78,7 @@ export class SnapshotLogRetention {
     return Math.min(...[...this.#followers.values()].map(({ index }) => index));
   }
 
-  /** The factor by which the log may exceed its limits for these followers. */
+  /** The factor by which the log may exceed its configured size and entry limits while followers are recovering. */
   get logLimitFactor(): number {
     const attempts = Math.max(1, ...[...this.#followers.values()].map((follower) => follower.attempts));
     return Math.min(2 ** attempts, LOG_LIMIT_FACTOR_MAX);

@@ -17,8 +17,8 @@ import type { SnapshotTraffic } from './traffic.js';
 const RETRY_MS = 1_000;
 
 /**
- * An installation that fails with one of these errors has changed nothing. Any other error has failed the storage
- * engine.
+ * An installation that fails with one of these errors has changed nothing. Any other error means that the whole storage
+ * engine has failed.
  */
 const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_BAD_REQUEST',
@@ -35,6 +35,7 @@ export interface SnapshotManagerOptions {
   /** The id of the replica's Raft group. */
   readonly group: number;
   readonly raft: RaftNode;
+  /** Applies committed entries to the state machine, in batches that may run on a background thread. */
   readonly applier: Applier;
   readonly files: SnapshotFiles;
   readonly network: Network;
@@ -42,26 +43,31 @@ export interface SnapshotManagerOptions {
   readonly random: Random;
   readonly logger: Logger;
   readonly limits: NodeLimits;
+  /** The counters and the rate limit that all replicas of the node share. */
   readonly snapshotTraffic: SnapshotTraffic;
   readonly requestNetworkFlush: () => void;
+  /** Stops the node after a fatal error. */
   readonly fail: (error: EraftError) => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
-  /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
+  /**
+   * Returns the encoded membership to save when installing a snapshot whose membership is `conf`. The two differ if
+   * this node knows details about the members that the snapshot lacks.
+   */
   readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
   /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }
 
-/** Snapshot metrics: the replica's latest snapshot, and the totals of all replicas since the process started. */
+/** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
 export interface SnapshotCounts {
-  /** The log index of the latest snapshot, or 0 if there is none. */
+  /** The log index of the latest snapshot of the meta group (the first Raft group), or 0 if there is none. */
   readonly snapshotIndex: number;
-  /** The size of the latest snapshot, or 0 if there is none. */
+  /** The size of the meta group's latest snapshot, or 0 if there is none. */
   readonly snapshotBytes: number;
-  /** The number of snapshots that are being sent. */
+  /** The number of snapshots that this node is sending now, over all of its replicas. */
   readonly snapshotStreams: number;
-  /** One while a snapshot is being installed. */
+  /** One while any replica on this node is installing a snapshot, otherwise zero. */
   readonly snapshotInstalling: 0 | 1;
   /** Cumulative: the snapshots created. */
   readonly snapshotsCreated: number;
@@ -106,7 +112,10 @@ export class SnapshotManager {
     return this.files.latest();
   }
 
-  /** @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available. */
+  /**
+   * Returns the metrics, except for `snapshotInstalling`, which only the Raft core tracks.
+   * @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available.
+   */
   counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
     const { snapshotTraffic } = this.#options;
     return {
@@ -129,14 +138,14 @@ export class SnapshotManager {
     return Math.min(this.#creatingFromIndex, this.sender.retainAfterIndex);
   }
 
-  /** The factor by which the log may exceed its limits for those followers. */
+  /** The factor by which the log may exceed its configured size and entry limits to honour `retainAfterIndex`. */
   get logLimitFactor(): number {
     return this.sender.logRetention.logLimitFactor;
   }
 
   /**
-   * Creates a snapshot that includes everything applied so far. Requests that the snapshot in progress does not satisfy
-   * share the next one.
+   * Creates a snapshot that includes everything applied so far. If the snapshot in progress is too old for that, the
+   * request waits for the next one.
    */
   create(done: Callback<SnapshotInfo>): void {
     this.#createRequests.push({ minIndex: this.#options.applier.applied, done });
@@ -153,7 +162,9 @@ export class SnapshotManager {
     else this.sender.onResponse(from, frame.ack);
   }
 
-  /** Returns whether the message may be passed to `RaftNode.step`. See `SnapshotReceiver.mayStep`. */
+  /**
+   * Returns whether the message may be passed to `RaftNode.step`. It is withheld until the snapshot's file has arrived.
+   */
   mayStep(message: SnapshotMessage): boolean {
     return this.receiver.mayStep(message);
   }
@@ -209,7 +220,7 @@ export class SnapshotManager {
         return;
       }
       this.#options.snapshotTraffic.installed += 1;
-      this.receiver.onInstallFinished(true);
+      this.receiver.onInstallFinished(/* succeeded */ true);
       this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: position.index });
       this.#options.onInstalled(info, conf);
     });
@@ -221,7 +232,7 @@ export class SnapshotManager {
       return;
     }
     this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: position.index, error });
-    this.receiver.onInstallFinished(false);
+    this.receiver.onInstallFinished(/* succeeded */ false);
     this.#options.applier.resume();
     this.#options.raft.onInstallFailed(position.index);
   }

@@ -10,9 +10,12 @@ import type { Network } from '../../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-const PENDING_CHUNKS_MAX = 4; // chunks not yet written; larger than any sender's window
+const PENDING_CHUNKS_MAX = 4; // chunks not yet written; more than a sender leaves unacknowledged
 /** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
+/** The transfer id in a reply that does not belong to any known transfer. */
+const NO_TRANSFER = 0;
+const NO_REJECTION = '';
 
 export interface SnapshotReceiverOptions {
   readonly group: number;
@@ -61,8 +64,8 @@ export class SnapshotReceiver {
   onOffer(from: number, offer: SnapshotOffer): void {
     const { index, logTerm: term, id, chunkCount, bytes, transferId } = offer;
     const rejection = this.#checkOffer(from, offer);
-    if (rejection !== '') {
-      this.#reply(from, transferId, 0, rejection);
+    if (rejection !== NO_REJECTION) {
+      this.#reply(from, transferId, /* nextChunk */ 0, rejection);
       return;
     }
     const current = this.#incoming;
@@ -70,12 +73,13 @@ export class SnapshotReceiver {
       // The same snapshot is offered again, after a reconnection or a lost frame.
       current.from = from;
       current.offer = offer;
-      if (current.nextChunk >= 0) this.#reply(from, transferId, current.nextChunk, '');
+      if (current.nextChunk >= 0) this.#reply(from, transferId, current.nextChunk, NO_REJECTION);
       return;
     }
     const incoming: IncomingTransfer = { from, offer, nextChunk: -1, pendingChunks: 0 };
     this.#incoming = incoming;
     this.#options.files.receive({ index, term, id, chunks: chunkCount, bytes }, (error, nextChunk) => {
+      // `nextChunk` is null after an error.
       if (nextChunk === null || this.#incoming !== incoming) {
         this.#abandon(incoming, error);
         return;
@@ -111,8 +115,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns whether a snapshot message may be passed to the Raft core: if the snapshot is complete, or the core will
-   * ignore it.
+   * Returns whether a snapshot message may be passed to the Raft core. That is the case if the snapshot's file is
+   * complete, or if the core will not install the snapshot anyway.
    */
   mayStep(message: SnapshotMessage): boolean {
     const { raft, clock } = this.#options;
@@ -121,7 +125,8 @@ export class SnapshotReceiver {
     if (isRedundant || raft.installing) return true;
     if (clock.now() < this.#retryAt) return false;
     if (this.findComplete({ index: message.index, term: message.logTerm }) !== null) return true;
-    this.#reply(nodeOf(message.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot');
+    const rejection = 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot';
+    this.#reply(nodeOf(message.from), NO_TRANSFER, /* nextChunk */ 0, rejection);
     return false;
   }
 
@@ -148,7 +153,10 @@ export class SnapshotReceiver {
     this.#unpin();
   }
 
-  /** Returns the reason to reject the offer, or an empty string if it is accepted. */
+  /**
+   * Returns the reason to reject the offer, or an empty string if it is accepted. The offer's `term` is the leader's
+   * current term, whereas its `logTerm` is that of the snapshot's last entry.
+   */
   #checkOffer(from: number, { term, index }: SnapshotOffer): string {
     const { raft } = this.#options;
     if (term !== raft.term || nodeOf(raft.leader) !== from)
@@ -160,7 +168,7 @@ export class SnapshotReceiver {
   #acknowledge(incoming: IncomingTransfer, nextChunk: number): void {
     const { from, offer } = incoming;
     if (nextChunk === offer.chunkCount) this.#pin(offer.id);
-    this.#reply(from, offer.transferId, nextChunk, '');
+    this.#reply(from, offer.transferId, nextChunk, NO_REJECTION);
   }
 
   /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
@@ -187,20 +195,14 @@ export class SnapshotReceiver {
     this.#incoming = null;
     const { from, offer } = incoming;
     const reason = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
-    this.#reply(from, offer.transferId, 0, reason);
+    this.#reply(from, offer.transferId, /* nextChunk */ 0, reason);
     const { group, logger } = this.#options;
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
-  /** An empty `rejection` means success. Transfer id 0 means that this replica knows of no transfer. */
+  /** Acknowledges the chunks before `nextChunk`, or refuses the transfer if `rejection` is not empty. */
   #reply(to: number, transferId: number, nextChunk: number, rejection: string): void {
-    if (
-      this.#options.network.send(
-        to,
-        encodeSnapshotAck({ group: this.#options.group, transferId, nextChunk, rejection }),
-        [],
-      )
-    )
-      this.#options.requestNetworkFlush();
+    const frame = encodeSnapshotAck({ group: this.#options.group, transferId, nextChunk, rejection });
+    if (this.#options.network.send(to, frame, /* payload */ [])) this.#options.requestNetworkFlush();
   }
 }

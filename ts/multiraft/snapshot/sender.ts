@@ -12,7 +12,7 @@ import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import { SnapshotLogRetention } from './log-retention.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-/** The maximum number of unacknowledged chunks per follower. A chunk is no larger than an append. */
+/** The maximum number of unacknowledged chunks per follower. */
 const WINDOW_CHUNKS = 2;
 /** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
 const QUEUE_BYTES_MAX = 256 * KiB;
@@ -36,7 +36,8 @@ export interface SnapshotSenderOptions {
   /** Shared by all replicas of the node. */
   readonly snapshotTraffic: SnapshotTraffic;
   /**
-   * Requests a snapshot that is recent enough for the retained log to follow it. Called repeatedly until one exists.
+   * Requests the creation of a snapshot that is recent enough: the log must still have all entries after it. Called
+   * repeatedly until such a snapshot exists.
    */
   readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
@@ -54,6 +55,7 @@ interface Transfer {
    * concurrent streams. It is then `offered` (described to the follower), `sending`, and finally `delivered`.
    */
   phase: Phase;
+  /** Identifies the transfer in frames. A new id is assigned each time the transfer leaves the `queued` phase. */
   id: number;
   snapshot: SnapshotInfo | null;
   /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
@@ -66,7 +68,8 @@ interface Transfer {
 }
 
 /**
- * Sends snapshots to the followers that the Raft core names, until they no longer need one.
+ * Sends snapshots to the followers that need one according to the Raft core. The file is sent first, in chunks. Raft's
+ * snapshot message follows once the follower has the whole file.
  *
  * SAFETY: megabytes of chunks share a connection with heartbeats and appends.
  * Claim:   no message queues behind more than `WINDOW_CHUNKS` chunks of a transfer, however slow the peer, disk or
@@ -74,7 +77,7 @@ interface Transfer {
  * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, fewer than `WINDOW_CHUNKS`
  *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
  *          after writing it, so a slow disk also slows the sender.
- * Assumes: a chunk is at most 256 KiB plus one row (docs/snapshot-format.md).
+ * Assumes: a chunk is at most 256 KiB plus one key-value pair (docs/snapshot-format.md).
  * Tested:  test/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotSender {
@@ -120,8 +123,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Frees this replica's streams for other groups. The files are not unpinned, because they are deleted with the
-   * replica.
+   * Ends all transfers, so that they no longer count against `snapshotStreamsMax`. The snapshot files stay pinned
+   * (protected from automatic deletion), because they are deleted with the replica.
    */
   stop(): void {
     for (const transfer of this.#transfers.values()) this.#setPhase(transfer, 'queued');
@@ -144,7 +147,7 @@ export class SnapshotSender {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
-    // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
+    // A follower that has lost the delivered snapshot no longer knows the transfer's id either, and sends id 0.
     const refersToAnyTransfer = transferId === 0 && phase === 'delivered';
     if (!refersToAnyTransfer && transferId !== transfer.id) return;
     if (rejection !== '') {
@@ -205,6 +208,7 @@ export class SnapshotSender {
     // which would then conclude that it is not a member.
     if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
       this.#unpin(transfer);
+      // Until the new snapshot exists, keep the last `trailingLogBytes` of the log for this follower.
       this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
       requestSnapshot();
       return;
@@ -227,7 +231,7 @@ export class SnapshotSender {
     transfer.lastActivityAt = clock.now();
     transfer.unansweredOffers += 1;
     const offer = { transferId: transfer.id, group, term: raft.term, index, logTerm, id, chunkCount, bytes };
-    this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), []);
+    this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), /* tail */ []);
   }
 
   #sendNextChunk(transfer: Transfer, snapshot: SnapshotInfo): void {
@@ -247,6 +251,7 @@ export class SnapshotSender {
         this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
+      // A follower whose earlier snapshots arrived too late is charged less, and thus served faster.
       this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
       transfer.nextChunk = chunkIndex + 1;
       if (
@@ -262,7 +267,7 @@ export class SnapshotSender {
     });
   }
 
-  /** The follower has all chunks, so the Raft core can now send its snapshot message. */
+  /** Called when the follower has all chunks. `raft.offerSnapshot` sends Raft's snapshot message. */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
     this.#setPhase(transfer, 'delivered');
     this.#options.snapshotTraffic.sent += 1;
@@ -271,6 +276,7 @@ export class SnapshotSender {
       this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
   }
 
+  /** Returns whether the frame was queued. `tail` is the raw payload that follows the encoded message. */
   #sendFrame(to: ReplicaId, frame: Uint8Array, tail: Uint8Array[]): boolean {
     const queued = this.#options.network.send(nodeOf(to), frame, tail);
     if (queued) this.#options.requestNetworkFlush();
@@ -294,7 +300,7 @@ export class SnapshotSender {
   }
 
   #end(transfer: Transfer): void {
-    this.#setPhase(transfer, 'queued');
+    this.#setPhase(transfer, 'queued'); // releases its stream, if it has one
     this.#transfers.delete(transfer.to);
     this.#unpin(transfer);
   }

@@ -38,6 +38,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     );
   }
 
+  /** `snapshotId` identifies a point-in-time view of several shards. Zero selects the current applied state. */
   openStream(done: Callback<number>, { snapshotId, group } = { snapshotId: 0, group: this.#groupId }): void {
     this.#store.openStream(group, snapshotId, this.#register(done, readU32));
   }
