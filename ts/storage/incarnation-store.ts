@@ -14,17 +14,18 @@ export interface IncarnationStore {
   /** Returns whether `incarnation` is one of this data directory's. */
   has(incarnation: string): boolean;
   /**
-   * Returns the last value passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there is none.
+   * Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there are none.
    */
   membershipRecord(): Uint8Array;
   /**
-   * Saves the encoded record of the peers and their incarnations. The write is asynchronous and best-effort: a failure
-   * is not reported.
+   * Saves this node's list of its peers and of the incarnations that it has seen of them, as opaque bytes. The write is
+   * asynchronous and best-effort: a failure is not reported.
    */
   setMembershipRecord(record: Uint8Array): void;
   /**
-   * Marks the directory as possibly rolled back, so that it may lack votes or entries that it acknowledged. Later
-   * starts report it as damaged until `Storage.setRepaired`. The write is asynchronous and best-effort.
+   * Marks the directory as possibly rolled back, which means that it may lack votes or entries that it acknowledged.
+   * Later starts report the directory as damaged until `Storage.setRepaired` is called. The write is asynchronous and
+   * best-effort.
    */
   setRollbackSuspected(reason: string): void;
 }

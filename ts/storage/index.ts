@@ -1,12 +1,14 @@
 // The WAL, state machine and snapshots of one data directory, as a TypeScript interface to the Rust storage engine.
 //
-// Once per event-loop turn, the caller submits encoded log entries (records), indexes to apply, and reads. It gets back
-// WAL sequence numbers and encoded results, and learns from `Storage.poll` how far writes are durable and applied. This
-// layer does not decide which entries are committed (ts/raft, ts/multiraft), and does not interpret commands, which
-// Rust verifies and applies. It imports only ts/base, and loads the native addon only through native.ts.
+// Once per event-loop iteration, the caller submits three kinds of work: encoded log entries (records) to append,
+// committed indexes to apply, and reads. Each append gets a WAL sequence number. `Storage.poll` reports up to which
+// number the WAL is durable, and whether results are ready. This layer does not decide which entries are committed
+// (ts/raft, ts/multiraft), and does not interpret commands, which Rust verifies and applies. It imports only ts/base,
+// and loads the native addon only through native.ts.
 //
 // Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 
+// Remembers each start (incarnation) of a data directory, to detect that an older copy of the directory was put back.
 export type { IncarnationStore } from './incarnation-store.js';
 export {
   type LogStore,
@@ -24,6 +26,7 @@ export {
   setMemoryDiskCapacity,
   setMemoryDiskSessionLimit,
 } from './memory-disks.js';
+// CPU helpers for busy polling. They are exported here only because they are part of the same native addon.
 export { loadOsScheduler } from './native.js';
 export { attachStorage, openStorage } from './native-storage.js';
 export {

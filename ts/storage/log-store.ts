@@ -2,11 +2,11 @@ import { callNative, type Engine } from './native.js';
 
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
+/** The kinds of log entry: a new leader's empty entry, client commands, a membership change and a shard split. */
 export const RECORD_KINDS = { noop: 1, commands: 2, conf: 3, split: 4 } as const;
-/**
- * The number of array elements that `inspectRecords` writes per record. `RECORD_INFO` gives the offset of each field.
- */
+/** The number of array elements that `inspectRecords` writes per record. */
 export const RECORD_INFO_LENGTH = 8;
+/** The offset of each field among those elements. `bytes` is the record's size; `sealRecord` describes the others. */
 export const RECORD_INFO = {
   index: 0,
   term: 1,
@@ -26,8 +26,8 @@ export const RECORD_INFO = {
  */
 export interface LogStore {
   /**
-   * Verifies the encoded CommandBatch in bytes[start..end). Returns its number of top-level commands, or the negated
-   * numeric code of the error (see `errorCodeFromWire`).
+   * Verifies the encoded batch of client commands in bytes[start..end). Returns its number of commands, counting a
+   * transaction as one, or the negated numeric code of the error (see `errorCodeFromWire`).
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
@@ -36,7 +36,7 @@ export interface LogStore {
    *
    * @param kind - A value of `RECORD_KINDS`.
    * @param time - The log time in milliseconds: the leader's clock as stored in the log, which decides key expiry.
-   * @param firstRevision - The revision of the entry's first command.
+   * @param firstRevision - The revision of the entry's first command. Revisions number a group's commands in order.
    * @param count - The number of commands in the entry.
    */
   sealRecord(
@@ -70,15 +70,15 @@ export interface LogStore {
    */
   submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number;
   /**
-   * Wakes the WAL thread to write the queued submissions. This is separate from `submit` because, on a machine with few
-   * cores, that thread preempts the caller, which should send its messages to peers first.
+   * Wakes the WAL thread to write the queued submissions. It is separate from `submit` so that the caller can send its
+   * messages to peers first: on a machine with few cores, the woken thread preempts the caller.
    */
   startWrite(): void;
   /** Queues a write of the group's membership as of `index`. Returns the WAL sequence number. */
   saveConf(group: number, index: number, conf: Uint8Array): number;
   /**
-   * Copies whole records in [from, to] from the in-memory tail of the log to `out` at `outStart`. Copies at most
-   * `maxBytes`, but at least one record.
+   * Copies the records with indexes in [from, to] from the in-memory tail of the log to `out` at `outStart`. Copies
+   * only whole records and at most `maxBytes`, but at least one record.
    *
    * @returns The number of bytes written. Zero if `from` is not in memory, in which case use `fetch`. A negative value
    *   -n if `out` needs n bytes.
@@ -90,13 +90,13 @@ export interface LogStore {
    */
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void;
   /**
-   * Allows the entries up to `index` to be discarded. Compaction never passes the state machine's flushed index (safety
-   * rule 5).
+   * Allows the entries up to `index` to be discarded. Entries whose effects the state machine has not yet flushed to
+   * disk are kept regardless, because a restart must replay them (safety rule 5 in docs/design-safety.md).
    */
   compact(group: number, index: number): void;
   /**
-   * Returns the index before the first entry in the log. It lags behind `compact`, because only whole segments are
-   * deleted.
+   * Returns the index before the first entry in the log. It lags behind `compact`, because only whole WAL segment files
+   * are deleted.
    */
   compactedIndex(group: number): number;
 }

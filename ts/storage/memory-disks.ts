@@ -1,5 +1,6 @@
-// Named in-memory disks with fault injection, for the simulator. A disk outlives the storage that is opened on it, so a
-// simulated node can crash and restart with its data.
+// Named in-memory disks with fault injection, for the simulator. A disk holds one node's data directory: its WAL, and
+// its *store*, the RocksDB database with the key-value state. A disk outlives the node that opens it, so a simulated
+// node can crash and restart with its data.
 import { callNative, loadAddon } from './native.js';
 
 /** Deletes an in-memory disk that is no longer in use. */
@@ -18,8 +19,8 @@ export function copyMemoryDisk(from: string, to: string): void {
 }
 
 /**
- * Returns the node's saved record of its peers (`IncarnationStore.setMembershipRecord`), as a restart would read it
- * from an in-memory disk.
+ * Returns the encoded list of peers that the node has saved outside Raft, as a restart would read it from an in-memory
+ * disk. The node uses that list to detect a peer whose data directory was replaced by an older copy.
  *
  * @throws {@link EraftError} `ERAFT_DATA_MISSING` if the disk has no data directory.
  */
@@ -28,33 +29,34 @@ export function readMemoryDiskMembership(name: string): Uint8Array {
 }
 
 /**
- * Limits the WAL files and the store's tables to `bytes` each; -1 removes the limit. Writes beyond it fail as on a full
- * disk, except for RocksDB's own background flushes. The limit persists across crashes.
+ * Limits the WAL to `bytes`, and separately RocksDB's table files to `bytes`; -1 removes the limit. Writes beyond it
+ * fail as on a full disk, except for RocksDB's own background flushes. The limit persists across crashes.
  */
 export function setMemoryDiskCapacity(name: string, bytes: number): void {
   callNative(() => loadAddon().Engine.setMemoryDiskCapacity(name, bytes));
 }
 
 /**
- * Makes the store's next `writes` writes and `flushes` flushes fail. The node retries a write a few times before it
- * fails, but does not retry a flush. The counts persist across crashes; pass zeros to clear them.
+ * Makes the store's next writes and flushes fail; the arguments say how many of each. The node retries a failed write a
+ * few times before it gives up and stops, but does not retry a flush. The counts persist across crashes; pass zeros to
+ * clear them.
  */
 export function injectStoreFailures(name: string, writes: number, flushes: number): void {
   callNative(() => loadAddon().Engine.injectStoreFailures(name, writes, flushes));
 }
 
 /**
- * Overrides `LIMITS.sessionsMax` for stores that are later opened on this disk. All nodes of a cluster must use the
- * same value.
+ * Overrides `LIMITS.sessionsMax`, the number of client sessions per shard, for stores that are later opened on this
+ * disk. All nodes of a cluster must use the same value.
  */
 export function setMemoryDiskSessionLimit(name: string, sessions: number): void {
   callNative(() => loadAddon().Engine.setMemoryDiskSessionLimit(name, sessions));
 }
 
 /**
- * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame, which `seed` selects. Only
- * frames that later WAL data proves to have been durable are eligible, so recovery cannot mistake the damage for a torn
- * write. Returns a one-line description, or '' if there is no such frame.
+ * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame (a checksummed write), which
+ * `seed` selects. A frame is eligible only if later WAL data proves that it was durable; otherwise recovery could
+ * mistake the damage for a torn write. Returns a one-line description, or '' if there is no such frame.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */

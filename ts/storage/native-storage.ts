@@ -1,4 +1,7 @@
 // Implements `Storage` with the native addon. The methods are documented in storage.ts.
+//
+// The addon queues two kinds of output: the *results* of committed commands, and the *responses* to asynchronous
+// operations such as disk reads. A response carries its operation's *tag*, a request id that the caller chose.
 
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { type IncarnationStore, NativeIncarnationStore } from './incarnation-store.js';
@@ -39,8 +42,8 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
 }
 
 /**
- * Returns this thread's handle on a storage that another thread has opened. Results and responses are delivered to the
- * handle that requested them.
+ * Returns a `Storage` through which this thread uses a data directory that another thread has opened. Each `Storage`
+ * receives only the results and responses of its own calls.
  *
  * @param token - The `Storage.token` of the open storage.
  * @throws {@link EraftError} `ERAFT_CLOSED` if no open storage has this token.
@@ -68,7 +71,9 @@ class NativeStorage implements Storage {
   readonly log: LogStore;
   readonly stateMachine: StateMachine;
   readonly snapshots: SnapshotStore;
+  /** Records each start (incarnation) of this data directory, to detect that an older copy was put back. */
   readonly incarnations: IncarnationStore;
+  /** Identifies this storage within the process, for `attachStorage`. */
   readonly token: number;
   readonly #engine: Engine;
   readonly #callback: ProgressCallback;
@@ -110,10 +115,12 @@ class NativeStorage implements Storage {
     return this.#engine.groups();
   }
 
+  /** Returns the Raft groups that shard splits have created since the last call. */
   takeSplitChildren(): readonly SplitChild[] {
     return callNative(() => this.#engine.takeSplitChildren());
   }
 
+  /** Returns whether `takeSplitChildren` has a group to return. */
   hasUnreportedSplitChild(): boolean {
     return callNative(() => this.#engine.hasUnreportedSplitChild());
   }
@@ -150,6 +157,7 @@ class NativeStorage implements Storage {
     const message = this.#engine.failure();
     if (message === null) return undefined;
     const code = errorCodeFromWire(this.poll().failureCode) ?? 'ERAFT_FAILED';
+    // Writes that were in progress at the failure may or may not be durable.
     return new EraftError(code, message, { outcome: 'unknown' });
   }
 
@@ -157,6 +165,7 @@ class NativeStorage implements Storage {
     return this.#engine.takeResponses(out, outStart);
   }
 
+  /** Records durably that the node is about to vote or acknowledge entries for the first time. */
   markInitialized(): void {
     try {
       this.#engine.markInitialized();
@@ -166,6 +175,7 @@ class NativeStorage implements Storage {
     }
   }
 
+  /** Records that the group has received again all entries that it lost to disk damage. */
   setRepaired(group: number): void {
     callNative(() => this.#engine.setRepaired(group));
   }
@@ -188,6 +198,8 @@ class NativeStorage implements Storage {
     return this.#closing;
   }
 
+  // This method and the following ones are for the simulator, which uses in-memory disks and no background threads.
+  // `step` performs one unit of the background work, and returns false if there was none.
   step(): boolean {
     return callNative(() => this.#engine.step());
   }

@@ -5,6 +5,7 @@ import { createRequire } from 'node:module';
 import { ERRORS, EraftError, type ErrorCode } from '../base/errors.js';
 
 type Addon = typeof import('#native');
+/** The Rust storage engine of one open data directory. */
 export type Engine = InstanceType<Addon['Engine']>;
 export type {
   EngineDamage,
@@ -24,7 +25,10 @@ export type {
 /** In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle. */
 const require = createRequire(import.meta.url ?? __filename);
 
-/** Tried in order. The second one lets a bundled copy of eraft use the package that is installed next to the bundle. */
+/**
+ * Tried in order. The second one is for a copy of eraft that a bundler has included in an application: it finds the
+ * addon in an eraft package that is installed next to the bundle.
+ */
 const ADDON_SPECIFIERS = ['#native', 'eraft/native'];
 
 /**
@@ -44,14 +48,17 @@ export function loadAddon(): Addon {
   throw new EraftError('ERAFT_CONFIG', describeLoadFailure(causes), { cause: causes[0] });
 }
 
-/** Returns the native functions that access the operating system's scheduler. */
+/**
+ * Loads the addon, and returns its CPU helpers for busy polling: one yields to another thread, and the other tells
+ * whether the process has enough CPUs to poll.
+ */
 export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus'> {
   return loadAddon();
 }
 
 /**
- * Explains why the addon failed to load. If no specifier resolves at all, this code has been bundled, and the advice
- * about platform packages would not help.
+ * Explains why the addon failed to load. If no specifier resolves at all, this code has been bundled, so installing the
+ * platform's addon package would not help.
  */
 function describeLoadFailure(causes: readonly unknown[]): string {
   const platform = `${process.platform}-${process.arch}`;

@@ -1,5 +1,9 @@
 // Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery (making a new
 // cluster from one node's data after the quorum was lost). The `Inspected*` types describe JSON that the addon builds.
+//
+// The *store* is the RocksDB database with the key-value state. A *revision* numbers a group's commands in order. *Log
+// time* is the leader's clock in milliseconds as stored in log entries, which decides key expiry. The *bootstrap id* is
+// a hash of a cluster's name and initial node ids.
 import { EraftError } from '../base/errors.js';
 import { loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
@@ -14,10 +18,12 @@ export interface InspectedLogGroup {
   readonly compactedTerm: number;
   readonly lastIndex: number;
   readonly lastTerm: number;
+  /** The log time of the last entry. */
   readonly lastTime: number;
   readonly nextRevision: number;
+  /** The total size of the group's encoded entries. */
   readonly recordBytes: number;
-  /** `conf` is a hex-encoded ConfState. Both fields are absent if no membership was saved. */
+  /** The saved Raft membership, hex-encoded in `conf`, and its log index. Both are absent if none was saved. */
   readonly confIndex?: number;
   readonly conf?: string;
 }
@@ -32,11 +38,14 @@ export interface InspectedSnapshot {
   readonly group: number;
   readonly index: number;
   readonly term: number;
-  /** The log time in milliseconds: the leader's clock as stored in the log, which decides key expiry. */
+  /** The log time of the entry at `index`. */
   readonly time: number;
   readonly revision: number;
   readonly nextRevision: number;
-  /** The group's key range [start, end), hex-encoded. */
+  /**
+   * The group's key range [start, end), hex-encoded. `system` is true if the group holds cluster metadata instead of
+   * user keys.
+   */
   readonly start: string;
   readonly end: string;
   readonly system: boolean;
@@ -47,14 +56,17 @@ export interface InspectedSnapshot {
   readonly bytes: number;
   /** The number of data chunks, excluding the header and trailer. */
   readonly chunks: number;
+  /** The number of stored RocksDB rows. It includes internal ones, such as sessions. */
   readonly rows: number;
+  /** The size of the data chunks before compression. */
   readonly rawBytes: number;
   readonly keys: number;
+  /** The number of client sessions, with which the group detects retried writes. */
   readonly sessions: number;
   readonly largestValueBytes: number;
   /**
-   * A description of the keys that a store restored from this file would lack, or '' if it is complete. Absent for a
-   * node's internal snapshots.
+   * A description of the keys that a cluster restored from this file would lack, or '' if it is complete. Absent for
+   * the snapshots inside a data directory.
    */
   readonly missingRanges?: string;
 }
@@ -81,7 +93,10 @@ export interface InspectedStoreGroup {
   readonly revision: number;
   /** The cluster id, or '' if the cluster has none yet. */
   readonly cluster: string;
-  /** The group's key range [start, end), hex-encoded. `system` is true if the group holds system keys. */
+  /**
+   * The group's key range [start, end), hex-encoded. `system` is true if the group holds cluster metadata instead of
+   * user keys.
+   */
   readonly start: string;
   readonly end: string;
   readonly system: boolean;
@@ -94,7 +109,9 @@ export interface InspectedDataDir {
   readonly kind: 'data';
   readonly bootstrapId: string;
   readonly nodeId: number;
+  /** A random id that distinguishes this directory from others with the same node id. */
   readonly directoryId: string;
+  /** True if the node has never voted or acknowledged an entry. */
   readonly uninitialized: boolean;
   /** The id of the snapshot from which the directory was restored. Absent if the directory started empty. */
   readonly backup?: string;
@@ -161,11 +178,11 @@ export async function restoreDataDir(
 
 /**
  * Performs unsafe recovery: builds a data directory for a new cluster with the membership `conf`, from all data of a
- * surviving node, including uncommitted entries. The new directory replaces the survivor's the next time that it is
- * opened with the same node id and bootstrap id.
+ * surviving node, including uncommitted entries. The new directory is swapped in the next time that the survivor's
+ * directory is opened with the same node id and bootstrap id.
  *
- * @param survivorToken - The `token` of the survivor's open storage.
- * @param snapshotIds - The snapshots that are ahead of their group's log.
+ * @param survivorToken - The `Storage.token` that identifies the survivor's open storage within this process.
+ * @param snapshotIds - The ids of the survivor's snapshots that are newer than their group's log.
  * @param options - `dir` is the survivor's data directory.
  * @returns The path at which the old data is kept after the swap.
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
@@ -177,6 +194,7 @@ export async function recoverDataDir(
   conf: Uint8Array,
   options: Pick<StorageOptions, 'dir' | 'directoryId'>,
 ): Promise<string> {
+  // The options type requires a node id and a bootstrap id. Zero and '' leave them unspecified.
   const nativeOptions = toEngineOptions({ ...options, nodeId: 0, bootstrapId: '', onProgress: () => undefined });
   try {
     return await loadAddon().Engine.recover(survivorToken, [...snapshotIds], conf, nativeOptions);

@@ -6,7 +6,10 @@ import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import type { EngineOptions } from './native.js';
 
-/** Settings for the memory and disk use of the WAL and the store. Sizes are in bytes. */
+/**
+ * Settings for the memory and disk use of the WAL and of the RocksDB database. Sizes are in bytes. A *record* is an
+ * encoded log entry. A `shared` store is one whose data directory several processes use.
+ */
 export interface StorageTuning {
   /**
    * The size of a WAL segment file: a multiple of 4096, and at least twice the largest record. Log compaction deletes
@@ -16,8 +19,8 @@ export interface StorageTuning {
   /** The size of the recent log records that are cached in memory for replication and apply. Default: 64 MiB. */
   readonly tailBytes: number;
   /**
-   * The size at which a WAL write stops taking further log entries. It bounds how long a vote waits behind other
-   * writes. Default: 1 MiB.
+   * The size at which a WAL write (a frame) stops taking further log entries. It bounds how long a vote waits behind
+   * other writes. Default: 1 MiB.
    */
   readonly frameBytesMax: number;
   /** Whether to write the WAL with direct I/O, if the file system supports it. Default: true. */
@@ -39,7 +42,7 @@ export interface StorageTuning {
   /** The number of threads for reads that miss the caches. Default: 2. */
   readonly readThreads: number;
   /**
-   * The maximum size of the committed entries that are applied at once on the JavaScript thread, rather than on a
+   * Committed entries up to this total size are applied synchronously on the JavaScript thread, and larger amounts on a
    * background thread. With zero, all are applied in the background. Default: 64 KiB.
    */
   readonly inlineBytesMax: number;
@@ -49,16 +52,17 @@ export interface StorageTuning {
    */
   readonly queueBytesMax: number;
   /**
-   * The maximum size of the command results that are waiting to be collected. Beyond it, apply pauses. Default: 16 MiB.
+   * The maximum size of the results of committed commands that the JavaScript thread has not yet collected. Beyond it,
+   * apply pauses. Default: 16 MiB.
    */
   readonly resultsBytesMax: number;
   /**
-   * The maximum size of the read responses that are waiting to be collected. Beyond it, reads fail with
-   * `ERAFT_OVERLOADED`. Default: 64 MiB.
+   * The maximum size of the responses to background reads that the JavaScript thread has not yet collected. Beyond it,
+   * reads fail with `ERAFT_OVERLOADED`. Default: 64 MiB.
    */
   readonly responsesBytesMax: number;
   /**
-   * The store is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB. A
+   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Default: 128 MiB. A
    * `shared` store defaults to 1 MiB.
    */
   readonly flushLogBytes: number;
@@ -87,7 +91,7 @@ export const STORAGE_DEFAULTS: StorageTuning = {
   readSnapshotIdleMs: 600_000, // Only for scans abandoned by a live client; a disconnect releases them earlier.
 };
 
-/** Beyond this, sleeping and waking up is much cheaper than polling. */
+/** For longer waits, sleeping and waking up is much cheaper than polling. */
 const POLL_MICROS_MAX = 10_000;
 
 /**
@@ -136,29 +140,34 @@ export interface StorageOptions extends Optional<StorageTuning> {
    * process alive, and is never called in stepped mode.
    */
   readonly onProgress: () => void;
-  /** In 'stepped' mode, for the simulator, there are no threads and all work happens in `step`. Default: 'threads'. */
+  /**
+   * In 'stepped' mode, for the simulator, there are no background threads, and their work happens in `Storage.step`.
+   * Default: 'threads'.
+   */
   readonly mode?: 'threads' | 'stepped' | undefined;
   /** The name of an in-memory disk to use instead of the file system, for the simulator. */
   readonly memoryDisk?: string | undefined;
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
-   * Whether to record a random id for each start, so that peers can detect a rolled-back directory (see
-   * `IncarnationStore`). Needed if the node has or may get peers. Default: the value of `repair`.
+   * Whether to record a random id for each start (an incarnation), so that peers can detect that the directory was
+   * replaced by an older copy. Needed if the node has or may get peers. Default: the value of `repair`, which is also
+   * meant only for nodes with peers.
    */
   readonly trackIncarnations?: boolean | undefined;
   /**
    * Whether to open a directory with a corrupt WAL, instead of failing with `ERAFT_DATA_DAMAGED`. Default: false.
    *
    * The log is recovered up to the corruption. The remainder is set aside in the directory, and nothing is deleted.
-   * `GroupRecovery.damaged` describes what may be missing, on every start until `Storage.setRepaired`, and until then
-   * the replica must neither vote nor acknowledge entries. Use this only if peers can resend the lost entries: a
-   * standalone store would lose acknowledged writes.
+   * `GroupRecovery.damaged` describes what may be missing. It is reported on every start until `Storage.setRepaired` is
+   * called. Until then, the replica must neither vote nor acknowledge entries.
+   *
+   * Use this only if peers can resend the lost entries: a single node would lose acknowledged writes.
    */
   readonly repair?: boolean | undefined;
   /**
-   * Random input for the storage engine, as 64 hex digits. It must differ on each start. Default: from the operating
-   * system.
+   * Random bytes from which the storage engine derives new ids and the WAL's salt, as 64 hex digits. They must differ
+   * on each start. Default: from the operating system.
    */
   readonly entropy?: string | undefined;
 }

@@ -14,6 +14,7 @@ export interface SnapshotAnnouncement {
   readonly bytes: number;
 }
 
+/** Tells the engine to keep the membership that the snapshot contains. */
 const NO_CONF = new Uint8Array(0);
 
 /**
@@ -30,10 +31,10 @@ const NO_CONF = new Uint8Array(0);
  */
 export interface SnapshotStore {
   /**
-   * Creates a snapshot of the applied state without pausing writes. The response is empty, and arrives once `latest`
-   * returns a durable snapshot of that state, which may be an existing one.
+   * Creates a snapshot of the applied state without pausing writes. The response is empty, and arrives once that state
+   * is in a durable snapshot, which `latest` then returns. An existing snapshot of the same state is reused.
    *
-   * Fails with `ERAFT_OVERLOADED` if the group, or too many groups, are already creating one, and with
+   * Fails with `ERAFT_OVERLOADED` if this group is already creating a snapshot or too many groups are, and with
    * `ERAFT_BAD_REQUEST` if nothing is applied. `ERAFT_DISK_FULL` and `ERAFT_IO` leave no partial file.
    */
   create(group: number, tag: number): void;
@@ -52,12 +53,12 @@ export interface SnapshotStore {
    * `closeStream`.
    */
   readStream(stream: number, tag: number): void;
-  /** Must be called for every stream, because an open stream prevents overwritten data from being reclaimed. */
+  /** Must be called for every stream. An open stream pins a RocksDB snapshot, which keeps overwritten data on disk. */
   closeStream(stream: number): void;
   /**
    * Returns the most recently created or received snapshot, or null. Each call allocates a new object.
    *
-   * Older snapshots are deleted, and so is this one once the log is compacted past it, unless `retain` protects them.
+   * A snapshot is deleted when a newer one exists or the log is compacted past its index, unless `retain` protects it.
    */
   latest(group: number): Snapshot | null;
   /**
@@ -70,13 +71,13 @@ export interface SnapshotStore {
    * Responds with one chunk of a snapshot, after verifying its checksum.
    *
    * Fails with `ERAFT_SNAPSHOT_LOST` if the snapshot was deleted; send the latest one instead. Fails with
-   * `ERAFT_DATA_DAMAGED` if it is corrupt; it is then withdrawn, and a new one must be created.
+   * `ERAFT_DATA_DAMAGED` if the snapshot is corrupt; `latest` then no longer returns it, and a new one must be created.
    */
   readChunk(id: string, chunk: number, tag: number): void;
   /**
-   * Starts or resumes receiving a snapshot, also after a restart. The response is the number of the next chunk to send,
-   * as a little-endian u32, or `chunks` if the snapshot is complete. Any other partial snapshot of the group is
-   * deleted.
+   * Starts or resumes receiving a snapshot, also after a restart. The response is the number of the next chunk that is
+   * needed, as a little-endian u32, or `announcement.chunks` if the snapshot is complete. Any other partial snapshot of
+   * the group is deleted.
    *
    * Fails with `ERAFT_BAD_REQUEST` if the announcement is invalid or the snapshot is not ahead of the applied index.
    */
@@ -91,18 +92,18 @@ export interface SnapshotStore {
    */
   receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void;
   /**
-   * Replaces the group's state with the complete snapshot (index, term). The log then starts after that entry, and
-   * keeps later entries if it contained that entry. The term and vote are unchanged. A crash leaves either the old
-   * state or the new one.
+   * Replaces the group's state with the fully received snapshot that ends with the entry (index, term). If the log
+   * contains that entry, the later entries are kept; otherwise the log becomes empty. The current term and vote are
+   * unchanged. A crash leaves either the old state or the new one.
    *
    * The response is empty, and arrives once the installation is durable. Until then the caller must not append or apply
    * entries, and reads fail with `ERAFT_OVERLOADED`.
    *
    * `ERAFT_BAD_REQUEST` (the snapshot is older than the applied state), `ERAFT_DATA_DAMAGED`, `ERAFT_DATA_MISMATCH` (it
-   * is from another cluster) and `ERAFT_DISK_FULL` change nothing. Any other error fails the storage, and the
+   * is from another cluster) and `ERAFT_DISK_FULL` change nothing. Any other error stops the storage engine, and the
    * installation resumes on the next start.
    *
-   * @param conf - The membership to save, with its index. Default: the snapshot's.
+   * @param conf - The encoded Raft membership to save, with its log index. Default: the one in the snapshot.
    */
   install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void;
 }

@@ -1,16 +1,19 @@
 import { callNative, type Engine, type EngineDescriptor, type EngineTxnLock, toEraftError } from './native.js';
 
 /**
- * The header of each record that `takeResults` writes: index u64, term u64, batches u32, bytes u32, group u32, zero
- * u32.
+ * The size of the header of a result record, which holds the command results of one log entry (see `takeResults`):
+ * index u64, term u64, batch count u32, bytes after the header u32, group u32, reserved u32.
  */
 export const RESULT_RECORD_HEADER_BYTES = 32;
 /**
- * The header of each batch in `takeResults` and `read`: length u32, tag u32 (zero in results). Batches are padded to 8
- * bytes.
+ * The size of the header of each batch in `takeResults` and `read`: length u32, tag u32 (a request id; zero in
+ * `takeResults`). Batches are padded to 8 bytes.
  */
 export const BATCH_HEADER_BYTES = 8;
-/** The header of each response: length u32, tag u32, status u32, zero u32. Responses are padded to 8 bytes. */
+/**
+ * The size of the header of each response to an asynchronous method: length u32, tag u32, status u32, reserved u32.
+ * Responses are padded to 8 bytes.
+ */
 export const RESPONSE_HEADER_BYTES = 16;
 
 /** The codes that `getCached` returns instead of a length. */
@@ -44,7 +47,8 @@ export interface StateMachine {
    * Executes the committed entries up to `to` in memory, once each and in log order. The results are queued for this
    * thread's `takeResults`. Reads do not see the changes until `apply`.
    *
-   * @returns True if the work is complete. False if it was queued, in which case `onProgress` signals completion.
+   * @returns True if the work is complete. False if it was queued for a background thread, in which case
+   *   `StorageOptions.onProgress` signals completion.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `to` is not durable locally, `ERAFT_FAILED` or `ERAFT_CLOSED`.
    */
   execute(group: number, to: number): boolean;
@@ -62,20 +66,20 @@ export interface StateMachine {
    */
   startDeferredApply(): void;
   /**
-   * Moves queued results to `out` in log order, as whole records. Each record is a header of
-   * RESULT_RECORD_HEADER_BYTES, whose `bytes` is the size of the rest, followed by batches: { length u32, zero u32,
-   * ResultBatch, padding to 8 }.
+   * Moves queued command results to `out` in log order, as whole result records. Each is a header of
+   * RESULT_RECORD_HEADER_BYTES, followed by one { length u32, zero u32, ResultBatch, padding to 8 } per client batch in
+   * the entry.
    *
    * @returns The number of bytes written, which is zero if there are no results, or -n if `out` needs n bytes.
    */
   takeResults(out: Uint8Array, outStart: number): number;
   /**
-   * Serves the ReadBatches in buffer[start..end) in order from one read snapshot, as many as fit into `out`. The input
-   * is a sequence of { length u32, tag u32, ReadBatch, padding to 8 }, and the output has the same framing with
+   * Serves the ReadBatches in buffer[start..end) in order from one RocksDB snapshot, as many as fit into `out`. The
+   * input is a sequence of { length u32, tag u32, ReadBatch, padding to 8 }, and the output has the same framing with
    * ReadResults.
    *
-   * A result of length zero means that the batch missed the caches or is malformed. Its response, from the same
-   * snapshot, or its error arrives through `Storage.takeResponses`.
+   * A length of zero in the output means that the batch missed the caches or is malformed. Its ReadResult or error then
+   * arrives later through `Storage.takeResponses`, still from the same snapshot.
    *
    * @returns The number of bytes written, or -n if the first result needs n bytes and nothing was done.
    */
@@ -86,13 +90,14 @@ export interface StateMachine {
    */
   scan(group: number, tag: number, buffer: Uint8Array, start: number, end: number): void;
   /**
-   * Reads one page of the change log, from which watches are served, for a ChangeRequest. The ChangePage arrives
-   * through `Storage.takeResponses`, under `tag`.
+   * Reads one page of the change log, the group's recent changes from which watches are served, for a ChangeRequest.
+   * The ChangePage arrives through `Storage.takeResponses`, under `tag`.
    */
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
-   * Scans from `startKey` until the keys and values total `bytes`, or for a few milliseconds. The response under `tag`
-   * is the total as a u32, followed by the last key. It is empty if there are no keys from `startKey` on.
+   * Adds up the sizes of keys and values from `startKey` on, until the total reaches `bytes` or a few milliseconds have
+   * passed. The response under `tag` is the total as a u32, followed by the last key counted. It is empty if there are
+   * no keys from `startKey` on.
    */
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void;
   /** Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. */
@@ -106,21 +111,22 @@ export interface StateMachine {
   closeReadSnapshot(readSnapshotId: number): void;
   /**
    * Pins the group's applied state as part of a cross-shard snapshot, a point-in-time view of several shards. Reads,
-   * scans and streams that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
+   * scans and backups that specify `snapshotId` see that state until `closeCrossShardSnapshot`.
    */
   pinCrossShardSnapshot(snapshotId: number, group: number): void;
   /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
   closeCrossShardSnapshot(snapshotId: number): void;
   /**
-   * Copies a key's current value to `out` without disk I/O. Returns the value's length, `CACHED_READ.absent`,
-   * `CACHED_READ.notInMemory`, or `CACHED_READ.bufferTooSmall - n` if `out` needs n bytes.
+   * Copies a key's current value to `out` without disk I/O. Returns the value's length, `CACHED_READ.absent` or
+   * `CACHED_READ.notInMemory`. If `out` is too small for the n bytes of the value, returns the negative number
+   * `CACHED_READ.bufferTooSmall - n`.
    */
   getCached(group: number, key: Uint8Array, out: Uint8Array): number;
   /** Returns the last executed index. Its results are queued or were already taken. */
   executedIndex(group: number): number;
   /** Returns the last index that was written to the store. */
   appliedIndex(group: number): number;
-  /** Returns the last applied revision. */
+  /** Returns the revision of the last applied command. Revisions number a group's commands in order. */
   revision(group: number): number;
   /** Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Each call allocates. */
   clusterId(group: number): string;

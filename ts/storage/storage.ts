@@ -1,5 +1,6 @@
 // The interface through which the higher layers use a data directory: the WAL, state machine and snapshots of all Raft
-// groups on one node. native-storage.ts implements it with the Rust storage engine.
+// groups on one node. native-storage.ts implements it with the Rust storage engine. The *store* is the RocksDB database
+// that holds the state machine's data.
 import type { EraftError } from '../base/errors.js';
 import type { IncarnationStore } from './incarnation-store.js';
 import type { LogStore } from './log-store.js';
@@ -20,9 +21,11 @@ import type { StateMachine } from './state-machine.js';
  * The state of one group's log and store when the data directory was opened.
  *
  * If `damaged` is set, only a prefix of the log was recovered, and entries or a vote that this replica acknowledged may
- * be lost. The replica may vote and acknowledge again once a leader whose term is at least `maybeTerm` has sent it all
- * entries up to `maybeIndex`, and `setRepaired` was called. If `damaged.known` is false, the loss may exceed these
- * bounds.
+ * be lost. `damaged.maybeTerm` and `damaged.maybeIndex` are the highest term and index of which the disk has any trace.
+ * If `damaged.known` is false, even later ones may have been lost.
+ *
+ * The replica may vote and acknowledge again once a leader whose term is at least `maybeTerm` has sent it all entries
+ * up to `maybeIndex`, and `setRepaired` was called.
  */
 export type GroupRecovery = Readonly<EngineGroup>;
 export type LogDamage = Readonly<EngineDamage>;
@@ -35,9 +38,9 @@ export type StorageDigest = Readonly<EngineDigest>;
 export type DurableLog = Readonly<EngineDurable>;
 
 /**
- * A group that a shard split has created on this node. Its index, term and time are those of the split entry in the
- * parent's log, and its own log starts after that index. Its revisions continue from `revision`, and `conf` is its
- * encoded ConfState.
+ * A group that a shard split has created on this node. Its index, term and timestamp are those of the split entry in
+ * the parent's log, and its own log starts after that index. The numbering of its commands continues from `revision`,
+ * and `conf` is its encoded Raft membership.
  */
 export type SplitChild = Readonly<EngineSplitChild>;
 /** Marks a replica, and all replicas of its group with lower ids, as permanently removed from this node. */
@@ -47,7 +50,10 @@ export type ReplicaTombstone = Readonly<EngineTombstone>;
 export interface StorageProgress {
   /** All WAL submissions up to this sequence number, which `LogStore.submit` returns, are durable. */
   durableSeq: number;
-  /** The terms and votes up to this WAL sequence number are durable. They are written ahead of queued records. */
+  /**
+   * The terms and votes up to this WAL sequence number are durable. It can exceed `durableSeq`, because they are
+   * written ahead of queued log entries.
+   */
   durableHardStateSeq: number;
   /**
    * The numeric code of the error with which the storage failed (see `errorCodeFromWire`), or zero if it has not
@@ -58,22 +64,24 @@ export interface StorageProgress {
   diskFull: boolean;
   /** The duration so far of the fsync in progress, or zero if there is none. */
   syncPendingMicros: number;
-  /** The bytes that are queued for `StateMachine.takeResults` and for `Storage.takeResponses`, respectively. */
+  /** The size of the command results that are queued for `StateMachine.takeResults`. */
   resultsBytes: number;
+  /** The size of the responses to asynchronous operations that are queued for `Storage.takeResponses`. */
   responsesBytes: number;
   /** The sizes on disk. The store's size is refreshed only periodically. */
   logBytes: number;
   storeBytes: number;
   /** The bytes that are submitted but not yet durable. */
   queuedBytes: number;
-  /** When these counters change, a group's `appliedIndex` or `flushedIndex`, respectively, may have advanced. */
+  /** When this counter changes, a group's `StateMachine.appliedIndex` may have advanced. */
   applyCount: number;
+  /** When this counter changes, a group's `StateMachine.flushedIndex` may have advanced. */
   flushCount: number;
   /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
   splitCount: number;
 }
 
-/** A fault that can be injected into an in-memory disk. */
+/** A fault that can be injected into an in-memory disk. With 'short', a write stores only half of its bytes. */
 export type DiskFault = 'error' | 'full' | 'short' | 'power-loss';
 
 /** One thread's handle on an open data directory. */
@@ -81,6 +89,7 @@ export interface Storage {
   readonly log: LogStore;
   readonly stateMachine: StateMachine;
   readonly snapshots: SnapshotStore;
+  /** Records each start (incarnation) of this data directory, to detect that an older copy was put back. */
   readonly incarnations: IncarnationStore;
   readonly identity: StorageIdentity;
   /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */
@@ -88,8 +97,8 @@ export interface Storage {
   /** Returns the groups as they were recovered at startup. Empty for a new directory. */
   recoveredGroups(): readonly GroupRecovery[];
   /**
-   * Returns the groups that splits have created since the last call. The initial write of a child's log may not be
-   * durable yet, but later submissions for it are ordered after that write.
+   * Returns the groups that splits have created since the last call. The WAL write that creates such a group's log may
+   * not be durable yet, but later submissions for the group are ordered after it.
    */
   takeSplitChildren(): readonly SplitChild[];
   /**
@@ -99,15 +108,15 @@ export interface Storage {
   hasUnreportedSplitChild(): boolean;
   /**
    * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. Once that
-   * is durable, `takeResponses` returns an empty response with `tag`; the group must not be used until then. The group
-   * can later return to this node through a snapshot, with a higher replica id.
+   * is durable, `takeResponses` returns an empty response with `tag`, a request id that the caller chooses. The group
+   * must not be used until then. It can later return to this node through a snapshot, with a higher replica id.
    */
   removeReplica(group: number, replicaId: number, tag: number): void;
   /** Returns the tombstones of all removed replicas. */
   tombstones(): readonly ReplicaTombstone[];
   /**
-   * Reads the progress counters, and allows `StorageOptions.onProgress` to be called again. Call it once per event-loop
-   * turn.
+   * Reads the progress counters, and re-arms `StorageOptions.onProgress`, which fires at most once between polls. Call
+   * it once per event-loop iteration.
    */
   poll(): StorageProgress;
   /** Returns the error with which the storage failed, or undefined if it has not failed. */
@@ -136,9 +145,9 @@ export interface Storage {
   /** Returns statistics for metrics. Each call allocates. */
   stats(): StorageStats;
   /**
-   * Returns the applied index and a 24-digit hex checksum of the group's data, sessions, stored results, index, term
-   * and revision. All replicas have the same digest at the same index. This reads the whole group on the calling
-   * thread, so it is meant for tests and tools.
+   * Returns the applied index and a 24-digit hex checksum of the group's data, its client sessions with the results
+   * that they keep for retries, and its index, term and revision. All replicas have the same digest at the same index.
+   * This reads the whole group on the calling thread, so it is meant for tests and tools.
    */
   digest(group: number): StorageDigest;
   /**
@@ -155,7 +164,7 @@ export interface Storage {
    * store write, a read, a snapshot chunk or maintenance. Returns false if there was none.
    */
   step(): boolean;
-  /** In stepped mode, sets the clock by which idle read snapshots expire, in milliseconds. */
+  /** In stepped mode, sets the clock by which the RocksDB snapshots of abandoned scans expire, in milliseconds. */
   setNow(ms: number): void;
   /**
    * Simulates a power failure on an in-memory disk, and closes the storage. `seed` decides which unsynced writes are
