@@ -3,6 +3,7 @@ import { EraftError } from '../base/errors.js';
 import { isLoopback, parseHostPort } from './address.js';
 
 export interface Protection {
+  /** With `optional`, the port also accepts unencrypted connections. */
   readonly tls?: { readonly optional?: boolean | undefined } | undefined;
   readonly auth?: boolean | undefined;
   readonly insecure?: boolean | undefined;
@@ -19,6 +20,7 @@ export function validateExposure(
   { tls, auth, insecure }: Protection,
 ): void {
   if (isLoopback(parseHostPort(address).host) || insecure === true) return;
+  // Each step names the command-line flag, and in parentheses the API option.
   const steps = [
     ...(tls === undefined
       ? ['set --tls-ca, --tls-cert and --tls-key (tls) to the files that eraft cert init creates']

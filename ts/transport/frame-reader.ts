@@ -56,6 +56,7 @@ export class FrameReader {
       start = headStart + length;
       const head = this.#buffer.subarray(headStart, headStart + headLength);
       const tail = this.#buffer.subarray(headStart + headLength, start);
+      // Throws if the checksum does not match.
       checkPeerBody(this.#prefix, head, tail);
       this.#prefix = null;
       sink(kind, head, tail);
@@ -84,8 +85,8 @@ export class FrameReader {
   }
 
   /**
-   * Moves the incomplete frame to the start of a buffer that can hold all of it. Shrinks an oversized buffer that is
-   * empty.
+   * Moves the incomplete frame to the start of a buffer that can hold all of it. If nothing remains and the buffer has
+   * grown large, returns to the initial size.
    */
   #keepRemainder(start: number): void {
     const remaining = this.#used - start;

@@ -3,7 +3,7 @@
 // created. A known node id with a new directory id means that the node has lost its data.
 import type { ErrorCode } from '../base/errors.js';
 import { checkBuildNotTooOld, type FeatureLevel } from '../base/feature-level.js';
-import type { PeerHello, DirectoryId } from '../proto/peer-hello.js';
+import type { DirectoryId, PeerHello } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
 import type { Refusal } from './peer-error.js';
 
@@ -14,11 +14,11 @@ export interface LocalIdentity {
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly directoryId: DirectoryId;
-  /** The highest id that any member is known to have had. */
+  /** The highest node id that any member is known to have had. */
   readonly highestNodeId: NodeId;
   /**
-   * The feature level (the version of replicated behavior) that a peer must support. A leader uses the level at the end
-   * of its log, and other nodes use the committed one.
+   * The feature level (the version of replicated behavior) that a peer must support. A leader uses the latest level in
+   * its log, even if uncommitted. Other nodes use the committed level.
    */
   readonly level: FeatureLevel;
   /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */
@@ -82,15 +82,15 @@ function checkCluster(local: LocalIdentity, { node, bootstrapId, cluster }: Peer
 function checkDirectoryIds(local: LocalIdentity, { node, directoryId, knownDirectoryId }: PeerHello): Refusal | null {
   const recordedDirectoryId = local.memberDirectoryId(node);
   const code = 'ERAFT_IDENTITY_MISMATCH';
-  // `knownDirectoryId` is the directory id that the peer has recorded for this node. Check it first: if this node was wiped, it
-  // knows no members, and must not report to them that they were removed.
+  // `knownDirectoryId` is the directory id that the peer has recorded for this node. Check it first: a node that was
+  // wiped knows no members, and the next check would wrongly tell its peers that they were removed.
   if (knownDirectoryId !== null && knownDirectoryId !== local.directoryId) {
     const reason = `node ${local.nodeId} has directory id ${local.directoryId}, but node ${node} expects ${knownDirectoryId}: ${DIRECTORY_REPLACED}`;
     const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;
     return refusal(code, reason, publicReason, local.nodeId);
   }
-  // A peer that joined while this node was down is missing from the local configuration, but knows this node's
-  // directory id.
+  // A peer that joined while this node was down is missing from the local configuration. Such a peer has a higher id
+  // than all known members, and knows this node's directory id.
   const joinedRecently = node > local.highestNodeId && knownDirectoryId === local.directoryId;
   if (recordedDirectoryId === undefined && !joinedRecently) {
     const reason = `node ${node} is not a member of this cluster`;

@@ -24,11 +24,12 @@ export function sendJoinRequest(
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = parseHostPort(address);
-    const socket = tls?.connect(target, 0) ?? connect(target); // Zero accepts the certificate of any node.
+    // The expected node id is zero, which accepts the certificate of any node.
+    const socket = tls?.connect(target, 0) ?? connect(target);
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
     };
-    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
+    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), /* peerId: unknown */ 0, {
       onHello: unexpected,
       onRefusal: (_, { code, reason }) => reject(new EraftError(code, `${address}: ${reason}`)),
       onFrame: unexpected,
@@ -45,7 +46,7 @@ export function sendJoinRequest(
     });
     socket.on('data', (chunk) => connection.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
-      connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), []);
+      connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
       connection.flush();
     });
     const timeout = setTimeout(() => connection.close('timed out waiting for a response'), timeoutMs);

@@ -40,7 +40,10 @@ export interface Receiver {
   poll(run: () => void): void;
 }
 
-/** The offsets of two fields in a frame's prefix (ts/proto/peer-frames.ts). */
+/**
+ * The offsets of two fields in a frame's fixed-size prefix. The prefix is followed by a head (the encoded message) and
+ * a tail (bulk data); see ts/proto/peer-frames.ts.
+ */
 const HEAD_LENGTH_OFFSET = 4;
 const KIND_OFFSET = 12;
 
@@ -51,6 +54,7 @@ interface DirectedLink {
   isPartitioned: boolean;
   /** True if the partition has dropped a hello, which must be sent again when it heals. */
   droppedHello: boolean;
+  /** The arrival time of the latest in-order frame. The next one must not arrive earlier. */
   lastArrival: number;
   bytesInFlight: number;
 }
@@ -79,7 +83,7 @@ export class MemoryHub {
     this.options = options;
   }
 
-  /** Creates the network of node `id`. It joins the hub when it is started. */
+  /** Creates the network of node `id`. It attaches to the hub when it is started. */
   endpoint(id: NodeId, receiver: Receiver = IMMEDIATE_RECEIVER): MemoryNetwork {
     return new MemoryNetwork(this, id, receiver);
   }
@@ -221,8 +225,8 @@ export class MemoryHub {
     if (a.receiver.paused || b.receiver.paused) return;
     const helloOfA = a.handler.hello(b.id);
     const helloOfB = b.handler.hello(a.id);
-    const refusalByB = b.handler.validateHello(helloOfA, null);
-    const refusalByA = a.handler.validateHello(helloOfB, b.id);
+    const refusalByB = b.handler.validateHello(helloOfA, /* dialledId */ null);
+    const refusalByA = a.handler.validateHello(helloOfB, /* dialledId */ b.id);
     if (refusalByB !== null || refusalByA !== null) {
       if (refusalByB !== null) refuse(b, a, refusalByB);
       if (refusalByA !== null) refuse(a, b, refusalByA);
@@ -244,8 +248,11 @@ function deliverHello(from: MemoryNetwork, to: MemoryNetwork): void {
 }
 
 function refuse(refuser: MemoryNetwork, refused: MemoryNetwork, refusal: Refusal): void {
-  refuser.reportPeerError(refused.id, refusedLocally(refusal, true));
-  refused.reportPeerError(refuser.id, refusedByPeer({ ...refusal, reason: refusal.publicReason }, false));
+  refuser.reportPeerError(refused.id, refusedLocally(refusal, /* isAuthenticated */ true));
+  refused.reportPeerError(
+    refuser.id,
+    refusedByPeer({ ...refusal, reason: refusal.publicReason }, /* isAuthenticated */ false),
+  );
 }
 
 /** Only Raft frames may be lost, duplicated or reordered. Other frames rely on the guarantees of a TCP connection. */
@@ -261,6 +268,7 @@ function isHello(frame: Uint8Array): boolean {
 export class MemoryNetwork implements Network {
   readonly id: NodeId;
   readonly receiver: Receiver;
+  /** Null before `start` and after `close`. */
   handler: NetworkHandler | null = null;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<NodeId>();
@@ -300,12 +308,14 @@ export class MemoryNetwork implements Network {
 
   flush(): void {}
 
+  /** Sends a new hello to all peers. */
   announce(): void {
     for (const id of this.#connected) this.sendHello(id);
   }
 
   disconnect(id: NodeId): void {
     this.#hub.disconnect(this.id, id);
+    // Reconnect after a delay, as a TCP peer would.
     this.#hub.options.clock.after(this.#hub.options.delayMs, () => {
       if (this.handler !== null) this.#hub.join(this);
     });
@@ -334,12 +344,12 @@ export class MemoryNetwork implements Network {
   markConnected(id: NodeId): void {
     this.#connected.add(id);
     if (this.#peerErrors.delete(id)) this.handler?.onPeerError(id, null);
-    this.handler?.onConnected(id, true);
+    this.handler?.onConnected(id, /* connected */ true);
   }
 
   markDisconnected(id: NodeId): void {
     this.#desynchronized.delete(id);
-    if (this.#connected.delete(id)) this.receiver.poll(() => this.handler?.onConnected(id, false));
+    if (this.#connected.delete(id)) this.receiver.poll(() => this.handler?.onConnected(id, /* connected */ false));
   }
 
   sendHello(to: NodeId): void {
@@ -365,6 +375,7 @@ export class MemoryNetwork implements Network {
    */
   receiveCorrupted(from: NodeId, frame: Uint8Array, mutate: (wire: Uint8Array) => void): void {
     const wire = copySlice(frame, 0, frame.length);
+    // The new reader expects the first frame of a connection, which has the number 0.
     stampPeerFrameSequence(wire, 0);
     mutate(wire);
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);

@@ -14,7 +14,7 @@ import type { PeerHello } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
 import type { PeerError, Refusal } from './peer-error.js';
 
-/** A pending request on the peer port from a node that is not a member yet. */
+/** A pending request to join the cluster, from a node that is not a member yet. */
 export interface JoinRequest {
   /** The node id in the sender's certificate. Absent or zero if it presented none. */
   readonly node?: number;
@@ -36,9 +36,9 @@ export interface NetworkHandler {
   /** Called with each accepted hello, during the handshake or later. */
   onHello(hello: PeerHello): void;
   /**
-   * Called with true when the connections in both directions lead to the same process of the peer, and with false when
-   * that ends. Frames sent before a disconnection may be lost. A disconnection is always reported before a new
-   * connection or a restarted peer.
+   * Two nodes have one connection per direction. Called with true when both connections lead to the same process of the
+   * peer, and with false when that ends. Frames sent before a disconnection may be lost. If the peer reconnects or
+   * restarts, the disconnection is always reported first.
    */
   onConnected(id: NodeId, connected: boolean): void;
   /** Called once per change of a peer's error. Null means that the error has cleared. */
@@ -68,6 +68,7 @@ export interface PeerCounters {
   /** Frames dropped because there was no connection or the queue was full. */
   readonly dropped: number;
   readonly invalidFrames: number;
+  /** Connections that this node refused during the handshake. */
   readonly refused: number;
 }
 

@@ -7,7 +7,8 @@ import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './p
 import type { TcpConnection } from './tcp-connection.js';
 import type { Peer } from './tcp-peer.js';
 
-// The minimum time between two changes to a peer's error by unauthenticated connections that claim its id.
+// The minimum time between two changes to a peer's error that are caused by unauthenticated connections claiming to be
+// that peer.
 const UNAUTHENTICATED_UPDATE_INTERVAL_MS = 1_000;
 const ERROR_EXPIRY_MS = 10_000; // a connected peer's error is cleared if it does not recur in this time
 const LOG_INTERVAL_MS = 10_000;
@@ -40,7 +41,10 @@ export class PeerErrorLog {
     this.#options = options;
   }
 
-  /** Sets a peer's current error. Null clears it. */
+  /**
+   * Sets a peer's current error. Null clears it. Failures to reach the peer at one of its less likely (fallback)
+   * addresses are expected, and are ignored.
+   */
   report(peer: Peer, peerError: PeerError | null): void {
     if (peerError !== null && peer.isFallbackAddress && WRONG_ADDRESS_ERRORS.has(peerError.code)) return;
     const previous = peer.error;
@@ -62,7 +66,7 @@ export class PeerErrorLog {
   /** Refuses a peer on a connection that this node dialled. */
   refuseDialled(peer: Peer, connection: TcpConnection, refusal: Refusal): void {
     peer.refused++;
-    this.report(peer, refusedLocally(refusal, true));
+    this.report(peer, refusedLocally(refusal, /* isAuthenticated */ true));
     connection.refuse({ ...refusal, reason: refusal.publicReason });
   }
 
@@ -70,15 +74,16 @@ export class PeerErrorLog {
    * Refuses an incoming connection because of its hello, the handshake message that identifies the sender.
    *
    * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
-   *   option, or an impostor. The error is therefore not attributed to a peer that is connected.
+   *   option, but also an impostor. If the real peer is connected, the refusal is therefore only logged.
    */
   refuseAccepted(peer: Peer | undefined, connection: TcpConnection, hello: PeerHello, refusal: Refusal): void {
     connection.refuse({ ...refusal, reason: refusal.publicReason });
     const { id, clock, logger } = this.#options;
     if (peer !== undefined && !peer.connected && hello.to === id) {
       peer.refused++;
+      // The source 'local' marks an earlier refusal by this node.
       if (peer.error?.source !== 'local' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS)
-        this.report(peer, refusedLocally(refusal, false));
+        this.report(peer, refusedLocally(refusal, /* isAuthenticated */ false));
     } else if (this.#mayLog()) {
       const logFields = { node: hello.node, from: connection.remoteAddress, reason: refusal.reason };
       logger.warn('refused a node that does not belong to this cluster', logFields);
@@ -88,7 +93,7 @@ export class PeerErrorLog {
   /** Handles a refusal that the other side has sent. */
   onRefusedByPeer(peer: Peer | undefined, connection: TcpConnection, refusal: PeerRefusal): void {
     connection.refused = true;
-    if (peer !== undefined) this.report(peer, refusedByPeer(refusal, connection.isEstablished));
+    if (peer !== undefined) this.report(peer, refusedByPeer(refusal, /* isAuthenticated */ connection.isEstablished));
     connection.close(refusal.reason);
   }
 

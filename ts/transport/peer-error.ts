@@ -5,7 +5,10 @@ import { isEncrypted } from '../tls/identity.js';
 import type { HostPort } from './address.js';
 import type { TcpConnection } from './tcp-connection.js';
 
-/** The reason why this node refuses a peer. */
+/**
+ * The reason why this node refuses a peer. It inherits `code`, `reason` and `subjectNode`, which is the node whose data
+ * directory is not the expected one, or zero for any other cause.
+ */
 export interface Refusal extends PeerRefusal {
   /**
    * The reason that is sent to the other side, which may be an attacker. The inherited `reason` is more detailed, and
@@ -19,8 +22,8 @@ export interface PeerError extends PeerRefusal {
   /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
   readonly source: 'local' | 'peer' | 'network';
   /**
-   * True if the peer has completed the handshake. An unauthenticated error may be displayed, but must have no other
-   * effect.
+   * True if the error comes from this node's own check of a known peer, or from a peer that has completed the
+   * handshake. An unauthenticated error could be forged, so it may be displayed but must have no other effect.
    */
   readonly isAuthenticated: boolean;
 }
@@ -37,7 +40,10 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 export function unreachableError({ host, port }: HostPort, connection: TcpConnection, closeReason: string): PeerError {
   const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined)
-    return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
+    return refusedLocally(
+      { code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` },
+      /* isAuthenticated */ false,
+    );
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE
     : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (closeReason || 'the peer closed the connection'));

@@ -18,6 +18,7 @@ export interface PeerListenerOptions {
   readonly listen: string;
   readonly clock: Clock;
   readonly logger: Logger;
+  /** If false, the server and its sockets do not keep the process running. */
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
   /** The handlers for every accepted connection. */
@@ -119,7 +120,7 @@ export class PeerListener {
         return connection.isOpen;
       },
       respond: (frame) => {
-        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), []);
+        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), /* tail */ []);
         connection.end('answered');
       },
     });
@@ -195,12 +196,18 @@ export class PeerListener {
   }
 
   #startConnection(socket: Socket): void {
-    const connection = new TcpConnection(socket, new FrameReader(PEER_HELLO_BYTES_MAX), 0, this.#options.events);
+    const connection = new TcpConnection(
+      socket,
+      new FrameReader(PEER_HELLO_BYTES_MAX),
+      /* peerId: unknown */ 0,
+      this.#options.events,
+    );
     socket.on('data', (chunk) => connection.push(chunk));
     this.#unauthenticated.add(connection);
   }
 
   #evictIfFull(): void {
+    // Unauthenticated sockets are either still in the TLS handshake, or waiting for the hello.
     const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
     const unauthenticated = [...(this.#tlsAcceptor?.pendingSockets ?? []), ...awaitingHello];
     if (unauthenticated.length < UNAUTHENTICATED_MAX) return;

@@ -11,12 +11,17 @@ import type { TcpConnection } from './tcp-connection.js';
  * exist only if TLS is off or optional.
  */
 export function validateCertificate({ socket }: TcpConnection, { node }: PeerHello): Refusal | null {
+  // The rest of the sentence below, or an empty string if the certificate is correct.
   const mismatch = isEncrypted(socket) ? checkNodeIdentity(authenticatedNodeId(socket), node) : '';
   const reason = `the connecting node's certificate ${mismatch}`;
+  // `subjectNode` is used only for directory id mismatches. `publicReason` is the text that the peer receives.
   return mismatch === '' ? null : { code: 'ERAFT_TLS', subjectNode: 0, reason, publicReason: reason };
 }
 
-/** Encodes the only frame that is sent on a connection which fails the TLS checks before its hello. */
+/**
+ * Encodes the refusal for a connection that fails the TLS checks before its hello. It is the only frame sent on that
+ * connection, so its sequence number is 0.
+ */
 export function encodeTlsRefusal(reason: string): Uint8Array {
   const frame = encodePeerRefusal({ code: 'ERAFT_TLS', subjectNode: 0, reason });
   stampPeerFrameSequence(frame, 0);

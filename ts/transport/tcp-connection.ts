@@ -55,12 +55,14 @@ export class TcpConnection {
   sentBytes = 0;
   receivedFrames = 0;
   receivedBytes = 0;
-  /** Counted in watchdog ticks. */
+  /** This counter and the next are in watchdog ticks. */
   ticksSinceReceive = 0;
   ticksSinceSend = 0;
   #stalledTicks = 0;
+  /** The total bytes that had left the send queue at the last tick. */
   #drainedBytes = 0;
   #partialFrameTicks = 0;
+  /** The value of `receivedFrames` at the last tick. */
   #framesAtLastTick = 0;
   readonly socket: Socket;
   readonly #reader: FrameReader;
@@ -106,8 +108,8 @@ export class TcpConnection {
 
   /**
    * Returns true if a partly received frame has timed out. Called once per watchdog tick. Incoming bytes alone do not
-   * prove progress, because a corrupted length can swallow all later frames. Large frames get more time, to allow for
-   * slow networks.
+   * prove progress: after a corrupted length, all later frames look like the rest of one frame. Large frames get more
+   * time, to allow for slow networks.
    */
   checkFrameTimeout(): boolean {
     const { partialBytes } = this.#reader;
@@ -118,7 +120,7 @@ export class TcpConnection {
   }
 
   /**
-   * Sends a keep-alive if the connection is idle, and closes it if the peer has stopped reading. Called once per
+   * Sends a ping if the connection is idle, and closes the connection if the peer has stopped reading. Called once per
    * watchdog tick on sending connections.
    */
   checkSendQueue(): void {
@@ -129,7 +131,7 @@ export class TcpConnection {
     this.#drainedBytes = drained;
     if (this.#stalledTicks > STALLED_TICKS_MAX) this.close('the peer has stopped reading');
     else if (queued === 0 && ++this.ticksSinceSend > 1) {
-      this.send(encodeRaftFrame([]), []); // A frame without messages serves as the keep-alive.
+      this.send(encodeRaftFrame([]), /* tail */ []); // A frame without messages serves as the ping.
       this.flush();
     }
   }
@@ -168,14 +170,14 @@ export class TcpConnection {
   }
 
   sendHello(hello: PeerHello): void {
-    this.send(encodePeerHello(hello), []);
+    this.send(encodePeerHello(hello), /* tail */ []);
     this.flush();
   }
 
   /** Sends a refusal, and closes the connection once it is written. */
   refuse(refusal: PeerRefusal): void {
     this.refused = true;
-    this.send(encodePeerRefusal(refusal), []);
+    this.send(encodePeerRefusal(refusal), /* tail */ []);
     this.end(refusal.reason);
   }
 
@@ -193,6 +195,7 @@ export class TcpConnection {
     this.#finish();
   }
 
+  /** Closes the connection at once, and discards the queued frames. */
   close(reason: string): void {
     this.#closeReason ||= reason;
     this.socket.destroy();

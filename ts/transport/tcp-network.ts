@@ -1,6 +1,6 @@
 // The `Network` over TCP. Each pair of nodes has two connections, one per direction. A node receives on the connection
-// that it dialled (`inbound`), and sends on the one that it accepted (`outbound`). The reason is that node:net can read
-// into a caller-supplied buffer only on a dialled socket, so this way receiving allocates nothing.
+// that it dialled, and sends on the one that it accepted. The reason is that node:net can read into a caller-supplied
+// buffer only on a dialled socket, so this way receiving allocates nothing.
 //
 // Each side starts with a hello message. It carries the node id and the incarnation, a random id that changes whenever
 // the node restarts. Invalid input can close its connection, but never fails the node.
@@ -39,7 +39,7 @@ export interface TcpNetworkOptions {
   /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
-  /** The interval of the watchdog timer, which closes dead connections and sends keep-alives on idle ones. */
+  /** The interval of the watchdog timer, which closes dead connections and sends pings on idle ones. */
   readonly watchdogIntervalMs?: number;
 }
 
@@ -79,6 +79,7 @@ export class TcpNetwork implements Network {
     await this.#listener.open();
     for (const peer of this.#peers.values()) this.#dial(peer);
     this.#scheduleWatchdog();
+    // When a certificate authority is no longer trusted, all peers must repeat the TLS handshake.
     this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
       if (caRemoved) for (const id of this.#peers.keys()) this.disconnect(id);
     });
@@ -139,6 +140,7 @@ export class TcpNetwork implements Network {
     this.#unflushed.clear();
   }
 
+  /** Sends a new hello to all peers. */
   announce(): void {
     const handler = this.#handler;
     if (handler === null) return;
@@ -190,18 +192,20 @@ export class TcpNetwork implements Network {
       buffer: () => reader.freeSpace(),
       callback: (bytes: number) => {
         connection.onReceived(bytes);
-        return true;
+        return true; // keep reading
       },
     };
     const target = { ...address, noDelay: true, onread };
     const socket = tls === null ? connect(target) : tls.connect(target, peer.id);
-    if (!this.#options.keepAlive) socket.unref();
+    if (!this.#options.keepAlive) socket.unref(); // let the process exit
     const connection = new TcpConnection(socket, reader, peer.id, this.#dialledEvents);
     peer.inbound = connection;
     socket.once(tls === null ? 'connect' : 'secureConnect', () => connection.sendHello(handler.hello(peer.id)));
   }
 
-  /** Dials a peer at once, skipping the backoff, because its incoming connection shows that it is up. */
+  /**
+   * Dials a peer at once, skipping the backoff. Called when the peer has dialled this node, which shows that it is up.
+   */
   #dialBack(peer: Peer): void {
     const now = this.#options.clock.now();
     const { inbound } = peer;
@@ -278,13 +282,14 @@ export class TcpNetwork implements Network {
       const handler = this.#handler;
       if (handler === null) return;
       if (connection.isEstablished) throw new Error('received a second hello on an accepted connection');
-      const refusal = validateCertificate(connection, hello) ?? handler.validateHello(hello, null);
+      const refusal = validateCertificate(connection, hello) ?? handler.validateHello(hello, /* dialledId */ null);
       if (refusal !== null) {
         this.#errorLog.refuseAccepted(this.#peers.get(hello.node), connection, hello, refusal);
         return;
       }
       const peer = this.#peers.get(hello.node) ?? this.setAddress(hello.node, hello.peerAddress);
       if (peer.connected && peer.inbound !== undefined && peer.inbound.incarnation !== hello.incarnation) {
+        // A second process claims the id of a connected peer. It waits until `#checkDuplicate` can tell why.
         peer.duplicate?.connection.close('superseded by a newer connection for the same node');
         peer.duplicate = { connection, hello, receivedBytes: peer.inbound.receivedBytes, ticksWaited: 0 };
         return;
@@ -335,11 +340,12 @@ export class TcpNetwork implements Network {
   /**
    * Handles two processes that claim the same node id. After a restart, the old connection soon ends, and the new
    * process takes over. If the first process is still sending, the data directory was copied, and the second process is
-   * refused. It receives this node's hello first, so that it treats the refusal as authenticated.
+   * refused. This node sends its hello before the refusal, because a refusal is trusted only after a complete
+   * handshake.
    */
   #checkDuplicate(handler: NetworkHandler, peer: Peer, duplicate: DuplicateConnection): void {
     const { inbound, outbound, hello } = peer;
-    // Wait two ticks, so that the first process has had time to send a keep-alive.
+    // Wait two ticks, so that the first process has had time to send a ping.
     if (++duplicate.ticksWaited < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes)
       return;
     peer.duplicate = undefined;
@@ -348,7 +354,7 @@ export class TcpNetwork implements Network {
     peer.refused++;
     duplicate.connection.sendHello(handler.hello(peer.id));
     duplicate.connection.refuse(refusal);
-    this.#errorLog.report(peer, refusedLocally(refusal, true));
+    this.#errorLog.report(peer, refusedLocally(refusal, /* isAuthenticated */ true));
   }
 
   // ---- Connection state
@@ -373,7 +379,7 @@ export class TcpNetwork implements Network {
 
   // ---- Watchdog
 
-  /** One timer for all connections. It sends keep-alives on idle ones, and closes dead ones. */
+  /** One timer for all connections. It sends pings on idle ones, and closes dead ones. */
   #scheduleWatchdog(): void {
     this.#watchdog = this.#options.clock.after(this.#options.watchdogIntervalMs ?? WATCHDOG_INTERVAL_MS, () => {
       this.#listener.watchdogTick();

@@ -8,8 +8,8 @@ import type { PeerError } from './peer-error.js';
 import type { TcpConnection } from './tcp-connection.js';
 
 /**
- * A connection from a second process with the id of a connected peer. It waits until the first process proves alive or
- * dead.
+ * A connection from a second process with the id of a connected peer. The connection is held until the first process
+ * proves to be alive or dead.
  */
 export interface DuplicateConnection {
   readonly connection: TcpConnection;
@@ -37,17 +37,20 @@ export class Peer {
   /** The handshake message that the peer sent when it dialled. */
   hello: PeerHello | undefined;
   duplicate: DuplicateConnection | undefined;
+  /** The value of `isFullyConnected` that was last reported to the `NetworkHandler`. */
   connected = false;
   redialTimer: Timer | undefined;
   /** When an incoming connection last made this node dial back at once. */
   lastDialBackAt = Number.NEGATIVE_INFINITY;
-  /** The error that was last reported to the handler. */
+  /** The error that was last reported to the `NetworkHandler`. */
   error: PeerError | null = null;
   errorAt = Number.NEGATIVE_INFINITY;
-  /** The number of watchdog ticks since the peer connected. */
+  /** The number of ticks of `TcpNetwork`'s watchdog timer since the peer connected. */
   connectedTicks = 0;
+  /** Frames dropped because there was no connection or the send queue was full. */
   dropped = 0;
   invalidFrames = 0;
+  /** Connections that this node refused during the handshake. */
   refused = 0;
   readonly #closedTotals = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0 };
 
