@@ -3,8 +3,9 @@ import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 
 /**
- * The first half of the bootstrap id of a cluster that runs a custom state machine instead of the key-value store. It
- * lets a node derive the cluster kind from any data directory or peer handshake.
+ * The first 16 hex digits of the bootstrap id (see `computeBootstrapId`) of a cluster that runs a custom state machine
+ * instead of the key-value store. The prefix lets a node derive the cluster kind from any data directory or peer
+ * handshake. The text is persisted, so it must not change.
  */
 const STATE_MACHINE_PREFIX = Buffer.from('machine:').toString('hex');
 

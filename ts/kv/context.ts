@@ -23,14 +23,17 @@ export interface KvContext {
   readonly logger: Logger;
   readonly limits: NodeLimits;
   readonly counters: Counters;
-  /** Submits a request frame to this node, as a client would. */
+  /** Submits an encoded request to this node, as a client would. The response goes to `requester`. */
   submit(frame: Uint8Array, requester: Requester): void;
-  /** Routes a request again after it has waited on this node. */
+  /** Routes a request again after it has waited on this node, for example for a transaction's lock. */
   reroute(frame: Uint8Array, pending: PendingRequest): void;
   /** Returns whether this node knows the group's leader. */
   hasLeader(group: number): boolean;
   /** Responds with an error, and counts it in the metrics. */
   reject(pending: PendingRequest, error: EraftError): void;
-  /** Responds with ERAFT_NOT_LEADER (not applied), including a leader hint if the leader is known. */
+  /**
+   * Responds with ERAFT_NOT_LEADER, which means that the request had no effect. The error names the leader if it is
+   * known.
+   */
   rejectNotLeader(pending: PendingRequest): void;
 }

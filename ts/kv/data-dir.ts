@@ -16,10 +16,11 @@ export interface JoinRequest extends BuildInfo {
   readonly directoryId: string;
   /** The node's peer address, as `host:port`. */
   readonly address: string;
-  /** The node id in its certificate, if it has one. */
+  /** The node id that is named in the node's TLS certificate, if there is one. */
   readonly id?: number;
   /** True if the cluster has already assigned a node id in an earlier attempt. */
   readonly isRetry?: boolean;
+  /** Whether the node runs the key-value store or a custom state machine. */
   readonly kind?: ClusterKind;
 }
 
@@ -32,10 +33,14 @@ export interface JoinResult {
   readonly index: number;
 }
 
-/** Describes a data directory, and how its node becomes a member of a cluster. */
+/**
+ * Describes a data directory, and how its node becomes a member of a cluster. The bootstrap id is a hash that
+ * identifies the initial cluster, like etcd's initial cluster token.
+ */
 export interface DataDirOptions {
   readonly id: ReplicaId;
   readonly bootstrapId: string;
+  /** If true, an empty directory is an error instead of being initialized. */
   readonly mustExist: boolean | undefined;
   /** Sends a join request to a running cluster. Undefined if the node belongs to the initial cluster. */
   readonly join: ((request: JoinRequest) => Promise<JoinResult>) | undefined;
@@ -44,8 +49,12 @@ export interface DataDirOptions {
   /** The number of other nodes in the configured peer list. */
   readonly peerCount: number;
   readonly random: Random;
+  /** This program's version, and the feature levels (cluster versions) that it supports. */
   readonly build: Build;
-  readonly open: (identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'directoryId' | 'mustExist'>) => Promise<Storage>;
+  /** Opens the storage engine. Fails with ERAFT_DATA_MISMATCH if the directory has a different identity. */
+  readonly open: (
+    identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'directoryId' | 'mustExist'>,
+  ) => Promise<Storage>;
 }
 
 interface OpenedDataDir {
@@ -73,6 +82,8 @@ function validateDataDir(storage: Storage, { build, join, peerCount, address }: 
   const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
   const { nodeId } = storage.identity;
+  // The first group is the meta group, to which all nodes belong. Its latest configuration is in the log
+  // (`confRecords`) if it has changed recently.
   const [metaGroup] = groups;
   const encodedConf = metaGroup?.confRecords.at(-1)?.conf ?? metaGroup?.conf;
   const conf = encodedConf === undefined ? null : decodeGroupConf(encodedConf);
@@ -158,6 +169,7 @@ async function openWithStoredIdentity(options: Omit<DataDirOptions, 'join'>, mis
 
 /** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
 async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
+  // A node id of zero and an empty bootstrap id accept the stored values.
   const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
   const [actualKind, expectedKind] = [clusterKindOf(storage.identity.bootstrapId), clusterKindOf(bootstrapId)];
   if (actualKind === expectedKind) return storage;
@@ -167,6 +179,7 @@ async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>)
 }
 
 function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
+  // `nextId`, the next node id to assign, stays zero until the first membership change. A join is such a change.
   return conf !== undefined && decodeGroupConf(conf).nextId !== 0;
 }
 
@@ -190,6 +203,7 @@ async function resumeJoin(
     );
   }
   const joined = await join({ directoryId, ...request, isRetry: true }).catch((error: unknown) => {
+    // An identity mismatch means that the cluster does not accept this directory. That is reported below.
     if (!EraftError.is(error) || error.code !== 'ERAFT_IDENTITY_MISMATCH') throw error;
   });
   if (joined?.id === nodeId) return joined;

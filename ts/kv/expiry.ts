@@ -10,7 +10,7 @@ import type { PendingRequest } from './pending-request.js';
  * last written time, so this bounds how much a leader failure extends TTLs.
  */
 const TIME_WRITE_INTERVAL_MS = 10_000;
-/** The delay between two expiry passes. */
+/** The delay between two expiry passes, and the longest pause between two entries of one pass. */
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
@@ -21,7 +21,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 
 /** Returns a write that changes no key. Its log entry only advances log time. */
 export function logTimeFrame(group: number): Uint8Array {
-  return encodeSingleCommand(group, COMMAND.expire, '');
+  return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
 /**
@@ -43,11 +43,13 @@ export class KeyExpiry {
   /** The log time up to which the current pass deletes keys. Null if no pass is running. */
   #passCutoff: number | null = null;
   #timer: Timer | null = null;
-  /** The applied index at which `#nextExpiryAt` was read. */
+  /** The applied index at which `#nextExpiryAt` was last read from the state machine. */
   #checkedIndex = 0;
-  /** The applied index at which the current pass continues. */
+  /**
+   * The current pass continues once this index, which covers its last write, is applied. `NEVER` if it is not waiting.
+   */
   #awaitedIndex = NEVER;
-  /** This and the following times are on the node's clock, not in log time. */
+  /** No pass starts before this time. This field and the next two use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
   #proposedAt = 0;
@@ -62,6 +64,8 @@ export class KeyExpiry {
    */
   onApplied(): void {
     const { applier, groupId, isEstablishedLeader } = this.#replica;
+    // `target` is the highest index that may be applied. While `applied` is lower, the next expiry time can change at
+    // any moment.
     const { applied, target } = applier;
     if (applied >= this.#awaitedIndex) this.#scheduleNextBatch();
     if (!isEstablishedLeader || this.#passCutoff !== null || (applied === this.#checkedIndex && applied === target))
@@ -79,13 +83,15 @@ export class KeyExpiry {
     if (this.#nextExpiryAt === NEVER) return false;
     if (this.#passCutoff === null && this.#nextExpiryAt <= this.#replica.logTime.now) this.#schedule();
     const now = this.#context.clock.now();
-    // A cross-shard snapshot has paused proposals. That delays the log time write, but only briefly.
+    // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
     if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now)
       this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
     return now < this.#delayReadsUntil;
   }
 
-  /** True if this replica leads and has keys with a TTL, so that a leader change would lose elapsed time. */
+  /**
+   * True if this replica leads and has keys with a TTL. A leader change would then lose the time since the last entry.
+   */
   get hasRunningTtls(): boolean {
     return this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader;
   }
@@ -134,6 +140,7 @@ export class KeyExpiry {
   #write(frame: Uint8Array): void {
     const replica = this.#replica;
     const reply = ([kind]: Uint8Array): void => {
+      // A leader frame is only a routing hint. The actual response follows.
       if (kind === FRAME.leader || replica.isStopped) return;
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
       if (kind === FRAME.writeReply) this.#awaitedIndex = replica.applier.target;
@@ -148,6 +155,7 @@ export class KeyExpiry {
   #scheduleNextBatch(): void {
     const { clock } = this.#context;
     this.#awaitedIndex = NEVER;
+    // Pause for as long as the last write took, so that expiry leaves time for other work.
     this.#timer = clock.after(Math.min(clock.now() - this.#proposedAt, PASS_DELAY_MS), () => this.#deleteNextBatch());
   }
 
@@ -158,11 +166,16 @@ export class KeyExpiry {
     }
     const { stateMachine, multiRaft } = this.#context;
     const { groupId } = this.#replica;
+    // `tag` identifies this callback to the storage engine. The response is a command batch that deletes expired keys,
+    // or is empty if none was found. A non-zero status is an error.
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       if (status !== 0) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);
       else if (end === start) this.#writeLogTime();
-      else this.#write(encodeFrame(FRAME.write, groupId, 0, 0, bytes.subarray(start, end)));
+      else
+        this.#write(
+          encodeFrame(FRAME.write, groupId, /* requestId */ 0, /* deadlineMs */ 0, bytes.subarray(start, end)),
+        );
     });
     stateMachine.findExpired(groupId, tag);
   }

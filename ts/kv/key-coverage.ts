@@ -5,7 +5,7 @@ import type { GroupRange } from '../storage/index.js';
 
 /**
  * Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. An
- * empty `end` means unbounded, and a `system` range holds only cluster metadata and no user keys.
+ * empty `range.end` means unbounded. If `range.system` is true, the shard holds only cluster metadata and no user keys.
  */
 export type CoversKeys = (range: GroupRange) => boolean;
 

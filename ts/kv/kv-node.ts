@@ -27,12 +27,14 @@ export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';
 
 export interface KvNodeEvents {
+  /** The leader's node id or client address has changed. */
   leader: [leader: LeaderHint];
   state: [role: NodeRole, term: number];
   failed: [error: EraftError];
 }
 
 const INFLIGHT_BATCHES_MAX = 256;
+/** An arbitrary long interval for a timer whose only purpose is to keep the process running. */
 const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 
 /**
@@ -91,6 +93,7 @@ export class KvNode {
   static async open(options: KvNodeOptions): Promise<KvNode> {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
+    // Assigned below, once `multiRaft` exists.
     let wake = (): void => undefined;
     const logger = options.logger ?? SILENT_LOGGER;
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
@@ -126,6 +129,7 @@ export class KvNode {
       const events = new EventEmitter<KvNodeEvents>();
       const counters = new Counters();
       const certificates = new Set(tls && [tls]);
+      // An injected clock means a simulation, where health measurements of the real machine would break determinism.
       const vitals = options.environment?.clock
         ? undefined
         : new VitalSigns({ multiRaft, clock, counters, storage, dir: options.dir });
@@ -165,7 +169,10 @@ export class KvNode {
     }
   }
 
-  /** The cluster id, as 32 hex digits. Empty until the cluster has formed. */
+  /**
+   * The cluster id, as 32 hex digits. Empty until the cluster has formed, which means that the log entry with its id
+   * has been applied.
+   */
   get clusterId(): string {
     return this.service.clusterId;
   }
@@ -197,14 +204,14 @@ export class KvNode {
       this.events.once('failed', settle);
       this.#readyWaiters.add(settle);
       if (this.#multiRaft.failure !== null) settle(this.#multiRaft.failure);
-      else if (this.#closing !== null) settle(closedError(false));
+      else if (this.#closing !== null) settle(closedError(/* inDoubt */ false));
       else this.service.whenFormed(checkReady);
     });
   }
 
   /**
-   * Makes the meta group apply committed entries immediately, instead of batching them. Calls `onApplied` whenever
-   * stale reads can see new data.
+   * Makes the meta group apply committed entries immediately, instead of batching them. Calls `onApplied` whenever its
+   * applied index advances.
    */
   applyEagerly(onApplied: () => void): void {
     let notifiedIndex = -1;
@@ -231,6 +238,7 @@ export class KvNode {
       ...(isDown
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
+      // A replica that has applied nothing is still waiting for its initial data, and is not counted.
       shardsLeaderless: groups.filter(
         (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
@@ -252,6 +260,7 @@ export class KvNode {
       batchCommands: batchCommands.snapshot(),
       peers: this.#network
         .counters()
+        // The metrics omit each peer's `queuedBytes`.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
       snapshotInstalling: groups.some((replica) => replica.raft.installing) ? 1 : 0,
@@ -287,7 +296,7 @@ export class KvNode {
   }
 
   async #close(transferLeadership: boolean): Promise<void> {
-    for (const settle of this.#readyWaiters) settle(closedError(false));
+    for (const settle of this.#readyWaiters) settle(closedError(/* inDoubt */ false));
     if (transferLeadership) await this.transferLeadership();
     this.#multiRaft.stop();
     this.service.close(closedError);

@@ -7,6 +7,8 @@ import { ResultDispatcher } from './result-dispatcher.js';
 import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';
 
+const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
+
 /**
  * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work, so
  * that idle shards cost nothing in a turn (one iteration of the event loop).
@@ -26,11 +28,15 @@ export class LocalShards {
   constructor(context: KvContext) {
     const { limits, stateMachine, multiRaft } = context;
     const readBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
+    // A budget limits the number and bytes of one class of pending requests, over all shards. Parked reads wait for a
+    // minimum revision, or for their client to consume earlier responses.
     const parkedBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
     this.#context = context;
     this.#readExecutor = new ReadExecutor(context, parkedBudget);
     this.shared = {
       proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+      // The two-phase commit steps of cross-shard transactions need no limit: the client requests that cause them have
+      // one.
       txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
       leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
       lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
@@ -47,6 +53,7 @@ export class LocalShards {
     this.metaShard = this.add(multiRaft.metaReplica);
   }
 
+  /** @param forwardsPending - The number of requests that were forwarded to other nodes and await a response. */
   gauges(forwardsPending: number): Gauges {
     const { proposalBudget, txnStepBudget, leaderWaitBudget, reads, watcherBudget } = this.shared;
     return {
@@ -61,14 +68,14 @@ export class LocalShards {
 
   /**
    * The shards whose keys are locked by a stuck cross-shard transaction, each with the shard that coordinates it.
-   * Reported in the node's status. At most 32 are listed.
+   * Reported in the node's status.
    */
   get blockedTransactions(): { shard: number; coordinator: number }[] {
     return [...this.byGroup]
       .flatMap(([shard, { transactions }]) =>
         transactions.blockingCoordinators.map((coordinator) => ({ shard, coordinator })),
       )
-      .slice(0, 32);
+      .slice(0, BLOCKED_TRANSACTIONS_LISTED_MAX);
   }
 
   add(replica: Replica<PendingRequest>): Shard {
@@ -94,8 +101,8 @@ export class LocalShards {
   }
 
   /**
-   * Responds to the writes and reads that are ready. Returns whether a replica was asked to apply its committed entries
-   * immediately.
+   * Responds to the writes and reads that are ready. Returns true if a read is waiting for committed entries, and its
+   * replica has therefore been asked to apply them immediately.
    */
   afterApply(): boolean {
     this.shared.results.drain(this.#context.multiRaft.progress.resultsBytes);
@@ -108,7 +115,11 @@ export class LocalShards {
     return applyRequested;
   }
 
-  /** @param releaseWaiting - Routes the shard's waiting requests if it now has a leader. */
+  /**
+   * Drops requests that have timed out or whose client has disconnected, and retries those that are waiting.
+   *
+   * @param releaseWaiting - Routes the shard's waiting requests if it now has a leader.
+   */
   tick(releaseWaiting: (shard: Shard) => void): void {
     for (const reads of this.#activeReads) reads.sweep();
     for (const shard of this.#waitingForLeader) {

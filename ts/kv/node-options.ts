@@ -59,8 +59,8 @@ export interface KvNodeOptions {
   /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
   readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
   /**
-   * Sends a join request to a running cluster. Called only if the data directory does not record a completed join.
-   * Replaces `id` and `peers`, and requires `peerListen`.
+   * Sends a join request to a running cluster. Called only if the data directory does not record a completed join. If
+   * this option is set, `id` and `peers` are not needed, and `peerListen` is required.
    */
   readonly join?: ((request: JoinRequest, tls?: TlsContext) => Promise<JoinResult>) | undefined;
   /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
@@ -107,6 +107,7 @@ export interface KvNodeOptions {
 export interface NodeSettings {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
   readonly id: ReplicaId;
+  /** A hash of the cluster name and the initial node ids, like etcd's initial cluster token. */
   readonly bootstrapId: string;
   /** The initial cluster. Empty for a standalone store or a joining node. */
   readonly peers: ReadonlyMap<ReplicaId, string>;
@@ -115,6 +116,7 @@ export interface NodeSettings {
   readonly tls: TlsContext | undefined;
   readonly limits: NodeLimits;
   readonly times: RaftTimeouts;
+  /** The settings for authentication and access control. */
   readonly users: UserOptions;
   readonly clientAddress: string;
   readonly labels: Labels;
@@ -136,8 +138,9 @@ export function dataDirOptionsOf(
   const storageOptions = {
     ...options.storage,
     dir: options.dir,
+    // Records a random id for each start, so that peers can detect a directory that was restored from an older copy.
     trackIncarnations: address !== '',
-    repair: address !== '', // log repair needs peers
+    repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
     onProgress,
   };
   return {
@@ -160,10 +163,15 @@ export function dataDirOptionsOf(
 export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
+  // `yieldCpu` is a native call that lets other threads run while the poller spins.
   return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().yieldCpu });
 }
 
-/** @throws EraftError (rejects) ERAFT_TLS */
+/**
+ * Loads the certificates that `tls` names, unless it is an already loaded `TlsContext` (which has `credentials`).
+ *
+ * @throws EraftError (rejects) ERAFT_TLS
+ */
 export async function resolveTls(
   tls: TlsOptions | TlsContext,
   { peers = {}, peerListen, logger = SILENT_LOGGER }: KvNodeOptions,
@@ -176,6 +184,7 @@ export async function resolveTls(
 export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
   const hasNoPeers = peers.size === 0;
+  // Zero means no id. A joining node receives one from the cluster, and any other node then fails validation.
   const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
   if (options.join === undefined) validateNodeIds(id, peers);
   const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
@@ -189,6 +198,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
   const clock = options.environment?.clock ?? systemClock({ keepAlive });
   const random = options.environment?.random ?? Math.random;
   const listen = options.peerListen ?? peers.get(id) ?? '';
+  // `parseHostPort` throws if an address is invalid.
   if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
   if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
     const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;

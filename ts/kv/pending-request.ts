@@ -3,7 +3,7 @@ import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { Requester, ResponseSink } from './requester.js';
 
-/** Counts the frames and bytes of a class of pending requests, against limits on both. */
+/** Counts the number (`frames`, one per request) and bytes of a class of pending requests, against limits on both. */
 export class RequestBudget {
   readonly framesMax: number;
   readonly bytesMax: number;
@@ -21,8 +21,8 @@ export class RequestBudget {
 }
 
 /**
- * `queued` if the request has not left this node's queues. `dispatched` if it may have reached a log, so that a failure has
- * an unknown outcome.
+ * `queued` if the request has not left this node's queues. `dispatched` if it has been proposed or forwarded, so that
+ * it may take effect even if it fails.
  */
 export type DispatchState = 'queued' | 'dispatched';
 
@@ -49,15 +49,18 @@ export class PendingRequest {
    * message.
    */
   timeoutReason: string | (() => string) | null = null;
-  /** Observes each response before it is sent, including a late response that is not delivered. */
+  /**
+   * Observes each response before it is sent. `isDelivered` is false if the request already has a response, such as a
+   * timeout, or if the requester has disconnected.
+   */
   onReply: ((frame: Uint8Array, isDelivered: boolean) => void) | null = null;
   /**
    * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
    */
   interceptReply: ((frame: Uint8Array) => boolean) | null = null;
   /**
-   * True for a step of a cross-shard transaction's two-phase commit. Other requests wait for such steps, so the steps
-   * have their own budget.
+   * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own budget, so that the
+   * requests that wait for them cannot crowd them out.
    */
   isTxnStep = false;
   #hasReplied = false;
@@ -93,7 +96,7 @@ export class PendingRequest {
     return this.kind === FRAME.write;
   }
 
-  /** A watch can wait indefinitely, so it must not use up capacity that other requests need. */
+  /** Callers give watches separate limits, because a watch can wait indefinitely. */
   get isWatch(): boolean {
     return this.kind === FRAME.watch;
   }
@@ -155,6 +158,8 @@ export class PendingRequest {
   }
 
   #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
+    // A request that cannot have changed anything times out like a read. Membership requests always use the codes of
+    // writes.
     if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
     return this.dispatchState === 'dispatched' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
@@ -183,8 +188,8 @@ const SLOTS = 256;
 export class DeadlineWheel {
   readonly #slots: PendingRequest[][] = Array.from({ length: SLOTS }, () => []);
   /**
-   * The requests added since the last tick. Most complete before the next tick, and the wheel would keep them in memory
-   * for seconds.
+   * The requests added since the last `advance`. They are not in a slot yet, because most complete within one tick, and
+   * a slot would keep them in memory for seconds.
    */
   #recent: PendingRequest[] = [];
   #currentSlot: number;
@@ -200,6 +205,7 @@ export class DeadlineWheel {
   #insert(pending: PendingRequest): void {
     // Use the slot after the deadline's slot, so that all deadlines in a slot have passed when it is processed.
     const slot = Math.floor(pending.deadline / SLOT_MS) + 1;
+    // A deadline beyond the wheel's range goes into the last slot, and is inserted again from there.
     const clampedSlot = Math.min(Math.max(slot, this.#currentSlot + 1), this.#currentSlot + SLOTS - 1);
     this.#slots[clampedSlot % SLOTS]?.push(pending);
   }

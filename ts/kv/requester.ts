@@ -13,7 +13,7 @@ export interface Requester extends ResponseSink {
    * requester is its own sink.
    */
   readonly sink?: ResponseSink;
-  /** The caller that the listener has authenticated. */
+  /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
 }
 
@@ -22,8 +22,8 @@ export interface ResponseSink {
   /** False after a disconnect. No further responses are sent. */
   readonly alive: boolean;
   /**
-   * The size of read responses that the sink can accept now. A read that does not fit is retried when
-   * `KvService.resumeReads` is called, and on each tick. If absent, any size is accepted.
+   * The size class of read responses that the sink can accept now: 'any' (the default), 'small' or 'none'. A read that
+   * does not fit is retried when `KvService.resumeReads` is called, and on each tick.
    */
   readonly sendCapacity?: SendCapacity;
 }

@@ -17,6 +17,7 @@ export function awaitResponse<T>(
   return new Promise((resolve, reject) => {
     const reply = (response: Uint8Array): void => {
       try {
+        // The first byte of a frame is its kind.
         if (response[0] === responseKind) resolve(decode(frameBody(response)));
         else if (response[0] !== FRAME.leader) reject(decodeError(frameBody(response)));
       } catch (error) {

@@ -4,6 +4,7 @@ import { RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.
 import type { WritePipeline } from './write-pipeline.js';
 
 const INITIAL_BYTES = 256 * 1024;
+/** A buffer that has grown beyond this size is released after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
 /**
@@ -27,16 +28,17 @@ export class ResultDispatcher {
   }
 
   /**
-   * Dispatches all available results. The buffer grows if `takeResults` returns a negative number, the size that it
-   * needs.
+   * Dispatches all available results.
    *
-   * @param availableBytes - The size of the results that are known to be ready. More may have arrived since.
+   * @param availableBytes - The size of the results that the storage engine has reported as ready. More may have
+   *   arrived since, so the queue is also checked whenever a proposal is waiting.
    */
   drain(availableBytes: number): void {
     if (availableBytes === 0 && this.#waiting.size === 0) return;
     for (;;) {
-      const written = this.#stateMachine.takeResults(this.#buffer, 0);
+      const written = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
       if (written === 0) break;
+      // A negative number means that the buffer is too small, and is minus the required size.
       if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
       else this.#dispatch(written);
     }
@@ -44,6 +46,10 @@ export class ResultDispatcher {
     for (const writes of this.#waiting) if (!writes.hasPendingProposals) this.#waiting.delete(writes);
   }
 
+  /**
+   * Passes on the results in the buffer. Each log entry has a header, followed by one result for each of its client
+   * batches.
+   */
   #dispatch(written: number): void {
     const buffer = this.#buffer;
     let offset = 0;

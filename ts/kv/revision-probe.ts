@@ -1,4 +1,5 @@
-// A revision probe is a minimal scan that is sent only to learn a shard's current revision.
+// A revision probe is a minimal scan that is sent only to learn a shard's current revision, the counter that grows with
+// each of its commands.
 import { FRAME, writeFrameHeader } from '../proto/frame.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
 import type { GroupRange } from '../storage/index.js';
@@ -7,7 +8,7 @@ const MINIMAL_SCAN = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, s
 
 export type ProbeMode = Pick<ScanRequest, 'linearizable' | 'minRevision'>;
 
-/** Reads the revision on the leader, after a ReadIndex round. */
+/** Reads the revision on the leader, after ReadIndex has confirmed its leadership. */
 export const LINEARIZABLE_PROBE: ProbeMode = { linearizable: true, minRevision: 0 };
 
 /** Returns the request frame of a probe. The probe is rejected unless the group still has all keys of `range`. */
@@ -18,6 +19,6 @@ export function revisionProbeFrame(
   deadlineMs: number,
 ): Uint8Array {
   const frame = encodeScanRequest({ ...MINIMAL_SCAN, ...mode, first: range.start, end: range.end });
-  writeFrameHeader(frame, 0, FRAME.scan, group, 0, deadlineMs);
+  writeFrameHeader(frame, /* offset */ 0, FRAME.scan, group, /* requestId */ 0, deadlineMs);
   return frame;
 }

@@ -73,7 +73,9 @@ export interface KvServiceOptions
   extends Omit<KvContext, 'submit' | 'reroute' | 'hasLeader' | 'reject' | 'rejectNotLeader'>,
     HandshakeOptions {
   readonly users: UserOptions;
-  /** The bootstrap id stored in the data directory. */
+  /**
+   * The hash that identifies the initial cluster, as stored in the data directory. It also encodes the cluster kind.
+   */
   readonly bootstrapId: string;
   /** The TLS configurations of all listeners. */
   readonly certificates: ReadonlySet<TlsContext>;
@@ -102,6 +104,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
+  /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotHandler;
   readonly cachedReads: CachedReads;
   readonly #backupSource: BackupSource;
@@ -131,10 +134,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#multiRaft = options.multiRaft;
     this.#context = {
       ...options,
-      // A timer callback may hit a storage failure before `MultiRaft` has noticed it, so exceptions in timers fail the
-      // node.
+      // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
+      // therefore stops the node in an orderly way.
       clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
-      submit: (frame, requester) => this.#router.handle(frame, requester, true),
+      submit: (frame, requester) => this.#router.handle(frame, requester, /* isInternal */ true),
       reroute: (frame, pending) => this.#router.reroute(frame, pending),
       hasLeader: (group) =>
         Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.#shards.byGroup.get(group)?.replica.raft.leader),
@@ -168,6 +171,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#backupSource = new BackupSource(this.#context, this.snapshots, this.#crossShardSnapshots.coordinator);
     this.#backups = new BackupHandler(this.#context, this.#backupSource);
     this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
+    // Called after a client's handshake. A "direct" client routes its own requests, and wants a rejection instead of
+    // forwarding. Any other client is sent the leader's address.
     const onWelcome = ({ requester }: PendingRequest, { features }: Hello): void => {
       if ((features & FEATURE.direct) === 0n) this.#leaderTracker.metaGroupHints.sendHintOnce(requester);
       else this.#router.markDirect(requester);
@@ -244,18 +249,19 @@ export class KvService implements MultiRaftService<PendingRequest> {
     if (this.#closed) return;
     this.#closed = true;
     this.#router.close(makeError);
-    this.#crossShardSnapshots.close(makeError(false));
+    this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     this.#statusCollector.onStorageClosed();
     // Fail the shards' requests before all others, because only a shard knows which of its writes were never proposed.
     for (const shard of this.#shards.byGroup.values()) shard.failAll(makeError);
     this.#deadlines.failAll(makeError);
-    const { code, message } = makeError(false);
+    const { code, message } = makeError(/* inDoubt */ false);
+    // `tags` holds the callbacks that still wait for the storage engine. They receive the error's numeric code.
     this.#multiRaft.tags.failAll(ERRORS[code].wire, message);
   }
 
   // ---- Cluster state and status
 
-  /** Empty until the cluster has formed. */
+  /** Empty until the cluster has formed, which means that the log entry with its id has been applied. */
   get clusterId(): string {
     return this.#multiRaft.membership.clusterId;
   }
@@ -279,7 +285,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return [...this.#shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
   }
 
-  /** Returns whether the store is split into shards and the shard of `key` has no known leader. */
+  /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
   isShardLeaderless(key: Bytes): boolean {
     return this.#leaderTracker.isShardLeaderless(key);
   }
@@ -326,7 +332,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     this.#handshakes.whenFormed(callback);
   }
 
-  /** This node's role in the meta group, or the reason why it has none. */
+  /** This node's Raft role in the meta group, or a state such as 'removed' if it does not participate. */
   get role(): NodeStatus['role'] {
     return this.#statusCollector.role;
   }
@@ -370,8 +376,8 @@ export class KvService implements MultiRaftService<PendingRequest> {
   }
 
   /**
-   * Responds to the requests whose entries have been applied. Returns whether a replica was asked to apply more entries
-   * immediately.
+   * Responds to the requests whose entries have been applied. Returns true if a request is waiting for committed
+   * entries, and its replica has therefore been asked to apply them immediately.
    */
   afterApply(): boolean {
     this.#handshakes.sweep();
@@ -438,6 +444,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     );
   }
 
+  /** Called when the connection to peer `id` is established or lost. */
   onConnected(id: ReplicaId, connected: boolean): void {
     if (!connected) this.#forwarder.onDisconnected(id);
     for (const shard of this.#shards.byGroup.values()) {

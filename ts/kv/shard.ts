@@ -42,7 +42,9 @@ export class Shard implements ReplicaListener<PendingRequest> {
   readonly transactions: Transactions;
   /** Holds the requests that need the group's leader while none is available. */
   readonly leaderWaitQueue: LeaderWaitQueue;
+  /** The leader's id and address, as reported to clients. */
   readonly leaderHints: LeaderHints;
+  /** Measures the request load, to decide when and where to split the shard. */
   readonly meter: LoadMeter;
   readonly #context: KvContext;
   readonly #shared: SharedShardState;
@@ -83,6 +85,8 @@ export class Shard implements ReplicaListener<PendingRequest> {
   }
 
   beforeLeadershipTransfer(): void {
+    // Keys expire by log time, a clock stamped on log entries. The next leader continues from the last entry's time, so
+    // write the current time to avoid extending TTLs.
     this.expiry.persistLogTime();
   }
 
@@ -93,6 +97,8 @@ export class Shard implements ReplicaListener<PendingRequest> {
   }
 
   onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
+    // Transactions track requests that have yet to reach the log. `onProposed` also ends that tracking for requests
+    // that never will.
     this.transactions.onProposed(this.replica.raft.lastIndex, record.waiters);
     this.writes.onNotProposed(record, reason);
   }
@@ -105,21 +111,23 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.reads.onReadAborted(readId);
   }
 
+  /** Returns whether a request is waiting for the result of an entry in the index range (`from`, `to`]. */
   wantsResults(from: number, to: number): boolean {
     return this.writes.wantsResults(from, to);
   }
 
   /** Called when the replica's role, term or leader has changed. */
   onRoleChange(): void {
-    const { raft, changes } = this.replica;
-    if (raft.role !== 'leader') changes.failAll(() => this.leaderHints.notLeaderError());
+    const { raft, changes: membershipChanges } = this.replica;
+    if (raft.role !== 'leader') membershipChanges.failAll(() => this.leaderHints.notLeaderError());
     this.writes.onLeadershipChange(raft.role === 'leader', raft.term);
     if (raft.role !== 'leader') this.transactions.stop();
   }
 
   /** Fails all pending requests, because the replica has been removed from this node. */
   onRemoved(): void {
-    this.writes.onLeadershipChange(false, Number.POSITIVE_INFINITY);
+    // The term is ignored for a non-leader.
+    this.writes.onLeadershipChange(/* isLeader */ false, /* term */ Number.POSITIVE_INFINITY);
     this.failAll((inDoubt) =>
       inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError(),
     );

@@ -32,6 +32,7 @@ export function prepareShutdown(
   for (const group of pendingTimeWrites)
     service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
   const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
+  // `transferLeadership` chooses a follower, and returns whether it started a transfer.
   const transferring = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
@@ -48,7 +49,8 @@ export function prepareShutdown(
         resolve(transferring.length > 0 && transferring.every(({ role }) => role !== 'leader'));
       else clock.after(POLL_MS, poll);
     };
-    for (const group of multiRaft.replicas) group.schedule();
+    // Wake the replicas, so that they send the messages of the transfers.
+    for (const replica of multiRaft.replicas) replica.schedule();
     poll();
   });
 }

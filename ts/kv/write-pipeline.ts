@@ -10,14 +10,15 @@ import type { KvContext } from './context.js';
 import type { PendingRequest, RequestBudget } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 
+const TRIM_SLOTS_MIN = 1024;
 const BATCH_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 
-/** The write budgets, which all groups of a node share. */
+/** The limits on the number and bytes of pending writes, which all groups of a node share. */
 export interface WriteBudgets {
   readonly proposalBudget: RequestBudget;
   /**
-   * The budget for the two-phase commit steps of cross-shard transactions. Their number is bounded by the client
-   * batches that cause them. With one shared budget, waiting batches could starve the steps that unblock them.
+   * The budget for the two-phase commit steps of cross-shard transactions. It is separate because client batches may be
+   * waiting for these steps, and could otherwise fill the budget and block them.
    */
   readonly txnStepBudget: RequestBudget;
 }
@@ -44,7 +45,7 @@ export class WritePipeline {
   readonly #context: KvContext;
   readonly #replica: Replica<PendingRequest>;
   #proposed: (ProposedEntry | undefined)[] = [];
-  #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
+  #head = 0; // the first pending slot of `#proposed`; earlier slots are trimmed periodically
 
   constructor(context: KvContext, replica: Replica<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
     this.#meter = meter;
@@ -67,6 +68,7 @@ export class WritePipeline {
     pending.dispatchState = 'dispatched';
     this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commandCount, pending);
     this.#context.counters.proposedBatches++;
+    // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
     this.#replica.onCommandsAdded();
     return true;
@@ -76,11 +78,13 @@ export class WritePipeline {
    * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
+    // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
     const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, frame);
     if (error !== null) {
       this.#context.reject(pending, error);
       return 0;
     }
+    // A negative count is a negated error code.
     const commandCount = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commandCount <= 0) {
       const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
@@ -91,6 +95,7 @@ export class WritePipeline {
     return commandCount;
   }
 
+  /** Called when `record`, this turn's batches encoded as one log entry, has been appended to the leader's log. */
   onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     const { counters, clock } = this.#context;
     counters.proposals++;
@@ -117,8 +122,8 @@ export class WritePipeline {
   }
 
   /**
-   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. Earlier proposals are skipped,
-   * because the apply thread may still be working on them.
+   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. Proposals up to `from` may
+   * still be pending, because entries are executed on another thread.
    */
   wantsResults(from: number, to: number): boolean {
     for (let i = this.#head; i < this.#proposed.length; i++) {
@@ -139,8 +144,8 @@ export class WritePipeline {
 
   /**
    * Fails the proposals of an earlier leadership with an unknown outcome, because this replica may not learn in time
-   * whether they commit. Proposals that are already committed and locally durable are kept: they will be applied here
-   * under any leader, unless the disk is unhealthy.
+   * whether they commit. Proposals that are already committed and locally durable are kept, because this replica will
+   * apply them under any leader. With an unhealthy disk it may not, so none of them are kept.
    */
   onLeadershipChange(isLeader: boolean, term: number): void {
     const { raft } = this.#replica;
@@ -160,11 +165,12 @@ export class WritePipeline {
 
   /** Fails all pending writes. `inDoubt` is true for those that were proposed, and so may still be applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    for (const proposed of this.#proposed) for (const pending of proposed?.waiters ?? []) pending.fail(makeError(true));
+    for (const proposed of this.#proposed)
+      for (const pending of proposed?.waiters ?? []) pending.fail(makeError(/* inDoubt */ true));
     this.#proposed = [];
     this.#head = 0;
     for (const { waiters } of this.#replica.proposals.abandon()) {
-      for (const pending of waiters) pending.fail(makeError(false));
+      for (const pending of waiters) pending.fail(makeError(/* inDoubt */ false));
     }
   }
 
@@ -186,7 +192,7 @@ export class WritePipeline {
     }
     if (oldest === undefined || oldest.index !== index) return undefined;
     this.#proposed[this.#head++] = undefined;
-    if (this.#head > 1024 && this.#head * 2 > this.#proposed.length) {
+    if (this.#head > TRIM_SLOTS_MIN && this.#head * 2 > this.#proposed.length) {
       this.#proposed = this.#proposed.slice(this.#head);
       this.#head = 0;
     }
@@ -194,8 +200,8 @@ export class WritePipeline {
   }
 
   /**
-   * Sends each waiter its result. Each frame header is written in place, over the already consumed bytes before the
-   * ResultBatch.
+   * Sends each waiter its result. To avoid a copy, each frame header is written into `buffer` just before the result,
+   * over bytes that have already been read.
    */
   #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batchCount: number): void {
     if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
@@ -216,9 +222,10 @@ export class WritePipeline {
         FRAME.writeReply,
         pending.group,
         pending.requestId,
-        0,
+        /* deadlineMs */ 0,
       );
       pending.reply(buffer.subarray(resultOffset - FRAME_HEADER_BYTES, resultOffset + length));
+      // Results are padded to 8 bytes.
       offset = resultOffset + Math.ceil(length / 8) * 8;
     }
     this.#context.counters.commitSeconds.observe((this.#context.clock.now() - proposedAt) / 1000);

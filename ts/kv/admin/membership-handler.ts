@@ -26,7 +26,10 @@ export class MembershipHandler {
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
 
-  /** @param bootstrapId - The bootstrap id stored in this node's data directory. */
+  /**
+   * @param bootstrapId - Identifies the initial cluster (like etcd's initial cluster token), and shows whether it runs
+   *   a key-value store or a custom state machine.
+   */
   constructor(context: KvContext, placement: PlacementHandler, bootstrapId: string) {
     this.#context = context;
     this.#placement = placement;
@@ -34,9 +37,9 @@ export class MembershipHandler {
   }
 
   /**
-   * Handles a membership request. Returns false if it started a leadership transfer, in which case the next leader must
-   * respond.
+   * Handles a membership request. A `lead` request asks for node `id` to become the leader.
    *
+   * @returns False if the request started a leadership transfer, in which case the next leader must respond.
    * @throws EraftError ERAFT_BAD_REQUEST, ERAFT_UNAVAILABLE
    */
   handle(body: Uint8Array, pending: PendingRequest): boolean {
@@ -62,9 +65,11 @@ export class MembershipHandler {
       const reason = `peers cannot reach node ${multiRaft.membership.id}, because it was started without --peer-listen (option: listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${reason}. Restart that node with the option`);
     }
+    // A join request has an id only if the node has a certificate.
     if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
+    // From here on, a timeout must report that the change may have been applied.
     pending.dispatchState = 'dispatched';
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     const finish = (outcome: EraftError | GroupConf): void => {
@@ -73,15 +78,15 @@ export class MembershipHandler {
     };
     const proposeChange = (): void => {
       const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
+      // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
-      // The change may be queued for a long time behind a joining node. During that time the store may split into
-      // shards for the first time, and some may be placed on the drained node. So the last argument checks again that
-      // the node is empty.
+      // The change may wait for a long time behind another one. Meanwhile the store may split for the first time, which
+      // may place shards on the drained node. So `isReady` checks again that the node is empty.
       multiRaft.changes.request(
         membershipChange,
         isWanted,
         finish,
-        () => !this.#removesNode(request) || !hostsShards(request.id),
+        /* isReady */ () => !this.#removesNode(request) || !hostsShards(request.id),
       );
       multiRaft.metaReplica.schedule();
     };

@@ -8,8 +8,8 @@ import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
 /**
- * The WAL space budgeted per group. Each WAL segment starts with the state of all groups on the node, which may fill at
- * most one eighth of the segment.
+ * The bytes budgeted for one group's state in the WAL. Each WAL segment starts with the states of all groups on the
+ * node. These may fill at most one eighth of the segment, which limits the number of shards.
  */
 const GROUP_STATE_BYTES = 512;
 const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
@@ -44,6 +44,7 @@ export class PlacementHandler {
       metaGroupId: multiRaft.metaReplica.groupId,
       metaGroupConf: () => multiRaft.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
+      // After the first split, the meta group holds only system keys (cluster metadata).
       isSharded: () => stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true,
       isLeader: () => multiRaft.metaReplica.isEstablishedLeader,
       nodes: () => this.#planNodes(),
@@ -61,10 +62,11 @@ export class PlacementHandler {
     pending.timeoutReason = () => this.#timeoutReason(request);
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     this.#controller.submit(request, isWanted, (outcome) => {
+      // The outcome is either the resulting placement of all shards, or an error.
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
       else if (request.type === 'autoSplit')
-        // An automatic split request from a shard's leader. Unlike `reject`, `fail` does not count in the rejection
-        // metric.
+        // A shard's leader sent this request, and its rejection is routine. Unlike `reject`, `fail` does not count in
+        // the rejection metric.
         pending.fail(outcome);
       else this.#context.reject(pending, outcome);
     });
@@ -127,6 +129,7 @@ export class PlacementHandler {
     if (this.#controller.hasPendingRequests) this.#controller.tick(this.#context.clock.now());
   }
 
+  /** Fails all pending placement requests. */
   failAll(makeError: () => EraftError): void {
     this.#controller.failAll(makeError);
   }

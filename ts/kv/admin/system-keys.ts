@@ -24,6 +24,7 @@ export class SystemKeyClient implements SystemKeys {
 
   async scan(prefix: string, limit = Number.POSITIVE_INFINITY, reverse = false): Promise<ReadonlyMap<string, string>> {
     const entriesByKey = new Map<string, string>();
+    // System keys are printable ASCII, so 0x7f sorts after every key with the prefix.
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
       const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
@@ -40,16 +41,18 @@ export class SystemKeyClient implements SystemKeys {
     }
   }
 
+  /** Applies the commands atomically. Returns false, and changes nothing, if `ifAbsentKey` is given and exists. */
   async write(commands: readonly SystemCommand[], ifAbsentKey = ''): Promise<boolean> {
     const { status } = await this.#write(commands, ifAbsentKey);
     return status !== COMMAND_STATUS.conditionFailed;
   }
 
   async incrementCounter(counter: string): Promise<number> {
-    const { number } = await this.#write([{ increment: counter }], '');
+    const { number } = await this.#write([{ increment: counter }], /* ifAbsentKey */ '');
     return number;
   }
 
+  /** Returns the `COMMAND_STATUS` and the numeric result of the first command, or zeros if there is no command. */
   async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<{ status: number; number: number }> {
     const results = new ResultReader(
       await requestBody(this.#submit, encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply),

@@ -15,8 +15,8 @@ import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import type { FairShare, Quota } from './quota.js';
 
 /**
- * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is the IPC socket of
- * a shared directory.
+ * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
+ * that shares this node's data directory.
  */
 export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'ipc';
 
@@ -49,7 +49,10 @@ export class SingleKeyRange implements KeyRange {
 
 /** A permission that a request requires. */
 export type Permission =
-  /** Watches require `read`. A permitted write may return the existing values of its keys. */
+  /**
+   * Watches require `read`. `write` also lets a write return the previous values of its keys. `isStale` marks a read
+   * that a node serves from its local state, without the leader.
+   */
   | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
   /**
    * `observe` covers status, metrics, and the lists of members and shards. `admin` covers cluster changes, backups and
@@ -66,6 +69,10 @@ export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
 /** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
 export interface Identity {
   readonly name: string;
+  /**
+   * Decides each permission. With `'everything'`, a request's permissions are computed only if a quota or outdated user
+   * data needs them.
+   */
   readonly permits: 'everything' | ((permission: Permission) => boolean);
   /** Default: no keys, unless the identity is permitted everything. */
   readonly aclScope?: AclScope;
@@ -97,6 +104,7 @@ export interface ConnectionInfo {
   readonly onRevoked?: () => void;
 }
 
+/** The user of a node without access control, where everyone is an administrator. */
 export const ANONYMOUS_USER: Whoami = {
   name: 'anonymous',
   ...NO_RIGHTS,
@@ -155,6 +163,7 @@ export class AccessControl {
       if (credentials !== undefined) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
       return identity;
     }
+    // A connection that authenticates again as the same user is already counted in the quota.
     const quotaError =
       previousCaller?.name === identity.name ? undefined : identity.quota?.checkLimit('connections', 1);
     if (quotaError !== undefined) return quotaError;
@@ -231,6 +240,7 @@ export class Caller {
     return this.#identity.fairShare;
   }
 
+  /** True once the connection has ended or its access has been revoked. */
   get isClosed(): boolean {
     return this.#isClosed;
   }
@@ -260,6 +270,7 @@ export class Caller {
       if (!EraftError.is(error)) throw error;
       return error;
     } finally {
+      // Each permission, usually one per key, counts as one request.
       quota?.charge(Math.max(1, permissions.length), bytes);
     }
     if (mayBeOutdated && !permissions.every(isServedLocally))
@@ -282,7 +293,7 @@ export class Caller {
 
   /** Charges response bytes to the caller's quota. */
   recordBytesSent(bytes: number): void {
-    this.#identity.quota?.charge(0, bytes);
+    this.#identity.quota?.charge(/* requests */ 0, bytes);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */
@@ -306,6 +317,7 @@ export class Caller {
     return (outcome) => this.#audit.logAction(actor, action, outcome);
   }
 
+  /** Closes the caller, and notifies its listener, if its credentials are no longer valid. */
   revalidate(): void {
     if (this.#identity.isStillValid?.() !== false) return;
     this.close();

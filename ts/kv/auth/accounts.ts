@@ -2,12 +2,11 @@
 // user-refresher.ts keeps the copy up to date, and regularly confirms it with a linearizable read.
 //
 // SAFETY: access control never fails open.
-// Claim:   a node with `auth` accepts only its root token, or the token or certificate of a user.
+// Claim:   a node with the `auth` option accepts only its root token, or the token or certificate of a user.
 // Why:     `auth` is an option of the node, not part of the replicated data. A user table that is not loaded yet,
 //          unreadable, or missing from a backup is treated as empty.
-// Limits:  a partitioned node keeps its last known users. So users are allowed only stale reads and status requests
-//          while the table is unconfirmed: after startup, and once the last confirmation is `CONFIRMATION_VALID_MS`
-//          old.
+// Limits: a partitioned node may miss a revocation. So users are allowed only stale reads and status requests while the
+// table is unconfirmed: after startup, and once the last confirmation is `CONFIRMATION_VALID_MS` old.
 // Tested:  test/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -31,8 +30,8 @@ interface Account extends Identity {
 }
 
 /**
- * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that requests wait through
- * an election as they do without access control.
+ * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that an election alone
+ * does not cause requests to be rejected.
  */
 const CONFIRMATION_VALID_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
@@ -74,6 +73,7 @@ export class Accounts {
       secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
     if (identity === undefined && this.#byName === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
+    // The user name is optional. If it is given, it must be that of the token's or certificate's owner.
     return EraftError.is(identity) || user === '' || user === identity?.name ? identity : undefined;
   };
 
@@ -122,6 +122,7 @@ export class Accounts {
 
   #identityForCertificate(name: string): Identity | undefined {
     const account = this.#byName?.get(name);
+    // The `certificate` right allows a user to authenticate with a client certificate that has the user's name.
     if (account?.rights.certificate !== true) return undefined;
     return { ...account, whoami: whoamiOf(account, null), isStillValid: () => this.#byName?.get(name) === account };
   }
@@ -134,6 +135,7 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
 function createAccount(name: string, rights: Rights, clock: Clock): Account {
   const { admin, monitor, limits } = rights;
   const write = rights.write.map(prefixToBytes);
+  // The accessible key prefixes. A writable prefix is also readable.
   const aclScope = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
   const permits = (permission: Permission): boolean =>
     'keys' in permission

@@ -7,6 +7,7 @@ export interface AuditActor {
   readonly user?: string;
   readonly tokenId?: string | undefined;
   readonly protocol: string;
+  /** The caller's network address. */
   readonly remote: string | undefined;
 }
 
@@ -25,6 +26,7 @@ export class AuditLog {
   readonly #clock: Clock;
   #currentSecond = 0;
   #denialsThisSecond = 0;
+  /** The denials that were not logged. The next logged denial reports their number. */
   #suppressedCount = 0;
 
   constructor(logger: Logger, clock: Clock) {

@@ -60,12 +60,13 @@ export class FrameAuditor {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
-        return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, 'list');
+        // The limits for automatic shard splits travel in a membership request, but are audited as a shard action.
+        return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, /* readOnlyOperation */ 'list');
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
         const readableKey = 'key' in request && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
-        return changeAction('shards', { ...request, ...readableKey }, 'shards');
+        return changeAction('shards', { ...request, ...readableKey }, /* readOnlyOperation */ 'shards');
       }
       case FRAME.users:
         return userAction(decodeUsersRequest(frameBody(frame)));
@@ -74,9 +75,11 @@ export class FrameAuditor {
       case FRAME.compact: {
         const previousJob = this.#lastCompactionJob;
         this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
+        // Operators know a compaction job as `snapshot`: each node takes one and compacts its log.
         return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
       }
       case FRAME.write: {
+        // Only an administrator can write system keys (cluster metadata), so other writes are not decoded.
         const { authenticated, admin } = caller.whoami;
         return authenticated && admin && isSystemRequest(FRAME.write, frameBody(frame))
           ? { action: 'systemKeys.write' }
@@ -88,7 +91,10 @@ export class FrameAuditor {
   }
 }
 
-/** Returns the audit action for a request, or undefined if its operation is `readOnlyOperation`. */
+/**
+ * Returns the audit action `subject.type` for a request. Undefined if its type is `readOnlyOperation`, which is not
+ * audited.
+ */
 function changeAction(
   subject: string,
   { type, ...details }: { readonly type: string },
@@ -98,7 +104,9 @@ function changeAction(
 }
 
 function userAction(request: UsersRequest): AuditAction | undefined {
+  // Only requests that modify users have a `change` id.
   if (!('change' in request)) return undefined;
+  // Keep the change id and the token's hash out of the log. A token is logged by its public id.
   const { type, change: _, hash, ...details } = { hash: '', ...request };
   return { action: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
 }

@@ -14,13 +14,15 @@ import { decodeUsersRequest } from '../../proto/users.js';
 import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission } from './access-control.js';
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
+/** `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. */
 const KEYLESS_COMMANDS = kinds('register', 'transact');
+/** The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. */
 const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
 const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
- * A bit mask of the change kinds that a watch may request with read access to only its own key range. Redis pub/sub
- * messages and lock grants are also delivered as changes, but their keys are not data keys, so watching them requires
- * read access to all keys.
+ * A bit mask of the change kinds for which a watch needs read access only to the watched range. Redis pub/sub messages
+ * and lock grants are also delivered as changes, but their keys are not data keys, so watching them requires read
+ * access to all keys.
  */
 const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
@@ -28,6 +30,7 @@ const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE
 export function framePermissions(frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);
   const body = frameBody(frame);
+  // Requests for system keys, which hold cluster metadata.
   if (isSystemRequest(kind, body)) return [ADMIN];
   switch (kind) {
     case FRAME.hello:
@@ -58,6 +61,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     case FRAME.members:
       return [decodeMembersRequest(body).type === 'list' ? OBSERVE : ADMIN];
     case FRAME.placement:
+      // A `shards` request only lists the shards.
       return [decodePlacementRequest(body).type === 'shards' ? OBSERVE : ADMIN];
     case FRAME.users:
       return decodeUsersRequest(body).type === 'whoami' ? [] : [ADMIN];
@@ -69,13 +73,17 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
 function commandPermission({ kind, key, value }: DecodedCommand): Permission {
   if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
   if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
+  // The `value` of a `deleteRange` command is the end of its range.
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
 function watchPermissions({ first, end, nextUnsentKey, kinds }: ChangeRequest): Permission[] {
   const range: Permission = { right: 'read', keys: (kinds & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS };
+  // The watch's initial scan of current values resumes at `nextUnsentKey`. The client supplies that key, so check it
+  // too.
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
-  // A client that waits for a lock watches only the secret id of its own lock request, so it needs no permission.
+  // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
+  // permission. The single-key range ends at the key plus a zero byte.
   const isOwnLockGrant =
     kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnLockGrant ? [] : [range];

@@ -12,6 +12,7 @@ import { framePermissions } from './frame-permissions.js';
 
 interface JoinDeps {
   readonly access: AccessControl;
+  /** Passes the frame to the node's ordinary request handling. */
   handle(frame: Uint8Array, requester: Requester): void;
 }
 
@@ -24,6 +25,7 @@ export function handleJoinRequest(deps: JoinDeps, frame: Uint8Array, connection:
   const { kind, group, request: requestId } = readFrameHeader(frame);
   const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
   if (membersRequest?.type !== 'join') throw malformed('a request other than join on the peer port');
+  // `connection.node` is the node id in the sender's certificate, if it presented one.
   const caller = connection.node
     ? authenticateByCertificate(deps, connection.node, membersRequest.id)
     : authenticateByToken(deps, frame);
@@ -32,11 +34,12 @@ export function handleJoinRequest(deps: JoinDeps, frame: Uint8Array, connection:
 }
 
 function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+  // Writes the request and its outcome to the audit log.
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);
   deps.handle(frame, {
     get alive() {
-      if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so a disconnect is detected here
+      if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so log the outcome as unknown here
       return connection.isOpen;
     },
     reply: (response) => {
@@ -70,6 +73,8 @@ function authenticateByToken({ access }: JoinDeps, frame: Uint8Array): Caller | 
   });
   if (EraftError.is(caller)) return caller;
   const error = caller.authorize(framePermissions, frame);
+  // Releases the caller's connection quota. The closed caller is still used, but only to name the user in the audit
+  // log.
   caller.close();
   return error ?? caller;
 }

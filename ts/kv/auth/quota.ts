@@ -24,7 +24,10 @@ export class Quota {
     this.#refilledAt = clock.now();
   }
 
-  /** Refills the rate budgets. Returns ERAFT_OVERLOADED if one of them is exhausted. */
+  /**
+   * Refills the rate budgets, by reducing their usage for the time that has passed. Returns ERAFT_OVERLOADED if one of
+   * them is exhausted.
+   */
   checkRates(): EraftError | undefined {
     const now = this.#clock.now();
     const seconds = (now - this.#refilledAt) / 1000;
@@ -33,6 +36,7 @@ export class Quota {
     return this.checkLimit('requestsPerSecond', 1) ?? this.checkLimit('bytesPerSecond', 1);
   }
 
+  /** Returns ERAFT_OVERLOADED if `additional` more units would exceed the limit. */
   checkLimit(resource: keyof UserLimits, additional: number): EraftError | undefined {
     const limit = this.#limits[resource];
     if (limit === undefined || this.#used[resource] + additional <= limit) return undefined;

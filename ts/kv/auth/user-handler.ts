@@ -13,7 +13,9 @@ import { UserStore } from './user-store.js';
 import { applyUserChange, toUser, type UserTable } from './user-table.js';
 
 export interface UserOptions {
+  /** Whether access control is enabled. */
   readonly auth: boolean;
+  /** A token that grants all rights on this node, whatever the user table holds. */
   readonly rootToken: string | undefined;
   /** The access policy of a node without `auth`. Default: every caller may do everything. */
   readonly policy: AccessPolicy | undefined;
@@ -88,6 +90,7 @@ export class UserHandler {
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
     if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
+    // A `refresh` request, which a peer sends after it has changed a user.
     await this.#refresher?.refresh();
     return {};
   }
@@ -105,11 +108,13 @@ export class UserHandler {
   }
 
   async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
+    // From here on, a timeout must report that the change may have been applied.
     pending.isAdminChange = true;
     pending.dispatchState = 'dispatched';
     while (!pending.releaseIfAbandoned()) {
       const { revision, table } = await this.#userStore.readLatest();
       if (table.changes.includes(request.change)) return table;
+      // Loading the table closes the callers whose rights it revokes, which may include this one.
       this.#refresher?.loadIfNewer({ revision, table });
       if (pending.requester.caller?.isClosed)
         throw new EraftError(
@@ -130,10 +135,11 @@ export class UserHandler {
    * not respond in time learns of the change from its log.
    */
   async #refreshAllNodes(): Promise<void> {
+    // The id of this node, and those of all nodes.
     const { id, ids } = this.#context.multiRaft.membership;
     const requestRefresh = (node: number): Promise<void> =>
       new Promise((resolve) => {
-        const frame = encodeJson({ type: 'refresh' }, FRAME.users, META_GROUP, 0);
+        const frame = encodeJson({ type: 'refresh' }, FRAME.users, META_GROUP, /* requestId */ 0);
         if (!this.#sendToPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
       });
     await Promise.allSettled([this.#refresher?.refresh(), ...ids.filter((node) => node !== id).map(requestRefresh)]);

@@ -8,11 +8,12 @@ const LEADER_POLL_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
- * Keeps the in-memory accounts of a node with access control in sync with the replicated user table.
+ * Keeps the in-memory accounts of a node with access control in sync with the replicated user table. The table's
+ * revision is a version number that grows with each change.
  *
- * It polls the local store, which works without a quorum. It also queries the leader every few seconds and when a peer
- * reports a change, so that a node with a long apply backlog does not use outdated users. The table with the higher
- * revision wins.
+ * The refresher polls the local store, which works without a quorum. It also queries the leader every few seconds and
+ * when a peer reports a change, so that a node with a long apply backlog does not use outdated users. The table with
+ * the higher revision wins.
  */
 export class UserRefresher {
   readonly #context: KvContext;
@@ -36,6 +37,7 @@ export class UserRefresher {
   }
 
   tick(now: number): void {
+    // True if a token has expired since the last tick.
     if (this.#accounts.removeExpired()) this.#access.revalidateCallers();
     if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
     this.#localPolledAt = now;
@@ -44,7 +46,9 @@ export class UserRefresher {
     if (!this.#isPollingLeader && now - this.#leaderPolledAt >= LEADER_POLL_MS) this.#pollLeader(now).catch(ignore);
   }
 
-  /** Loads the latest user table with a linearizable read, and marks the accounts as confirmed. */
+  /**
+   * Loads the latest user table with a linearizable read, and records that the accounts were up to date at this time.
+   */
   async refresh(): Promise<void> {
     const now = this.#context.clock.now();
     if ((await this.#userStore.latestRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLatest());
@@ -52,6 +56,7 @@ export class UserRefresher {
   }
 
   async #pollLocal(): Promise<void> {
+    // The user table is stored in the meta group, the Raft group that holds cluster metadata.
     const { applier, raft } = this.#context.multiRaft.metaReplica;
     const { applied } = applier;
     // After a crash the store lags behind the log, so the first load waits until the commit index is applied.

@@ -11,7 +11,7 @@ import type { KvContext } from '../context.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 export interface VersionedUserTable {
-  /** Zero if the table has never been written. */
+  /** The table's version, which grows with each write. Zero if the table has never been written. */
   readonly revision: number;
   readonly table: UserTable;
 }
@@ -25,26 +25,29 @@ export class UserStore {
 
   /** Reads the table linearizably, which requires a quorum of the meta group. */
   async readLatest(): Promise<VersionedUserTable> {
-    return this.#decodeTable(await requestBody(this.#context.submit, encodeUsersScan(false), FRAME.scanPage));
+    return this.#decodeTable(
+      await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
+    );
   }
 
   /** Reads the table as this node has applied it. */
   async readLocal(): Promise<VersionedUserTable> {
-    return this.#decodeTable(await this.#scanLocal(false));
+    return this.#decodeTable(await this.#scanLocal(/* keysOnly */ false));
   }
 
   async localRevision(): Promise<number> {
-    return revisionOf(await this.#scanLocal(true));
+    return revisionOf(await this.#scanLocal(/* keysOnly */ true));
   }
 
   async latestRevision(): Promise<number> {
-    return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(true), FRAME.scanPage));
+    return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(/* keysOnly */ true), FRAME.scanPage));
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
     const results = new ResultReader(await requestBody(this.#context.submit, frame, FRAME.writeReply));
+    // The command's numeric result is 1 if it replaced the table.
     return results.next() && results.number === 1;
   }
 
@@ -55,6 +58,8 @@ export class UserStore {
   #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
     const { multiRaft, stateMachine } = this.#context;
     return new Promise((resolve, reject) => {
+      // The tag is a request id: the storage engine's asynchronous response is passed to this callback. Status 0 is
+      // success.
       const tag = multiRaft.tags.register((status, bytes, start, end) => {
         if (status === 0) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));

@@ -37,8 +37,8 @@ const RESERVED_NAMES = [ROOT, 'anonymous', 'default'];
 const TOKENS_MAX = 16;
 const CHANGE_IDS_KEPT = 1_024;
 /**
- * The size limit of the user list. The rest of the table's value is reserved for change ids, so a change that removes a
- * user or token always fits.
+ * The size limit of the user list. It is 32 KiB below the limit of a stored value, which leaves room for the change
+ * ids. So a change that removes a user or token always fits.
  */
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
@@ -57,6 +57,7 @@ export function decodeUserTable(json: Uint8Array): UserTable | undefined {
     const normalizeToken = ({ hash, createdAt, expiresAt }: StoredToken): StoredToken => ({
       hash: String(hash),
       createdAt: Number(createdAt),
+      // Null means that the token never expires. An unreadable time becomes 0, which means expired.
       expiresAt: expiresAt === null ? null : Number(expiresAt) || 0,
     });
     const validatedUsers = users.map(({ name, rights, tokens }) => ({
@@ -73,6 +74,7 @@ export function decodeUserTable(json: Uint8Array): UserTable | undefined {
 /**
  * Returns the table that results from applying `request`.
  *
+ * @param request - Its `change` field is a unique id that the client has chosen.
  * @param now - Unix time in milliseconds.
  * @throws EraftError ERAFT_BAD_REQUEST
  */

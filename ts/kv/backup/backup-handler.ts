@@ -13,7 +13,7 @@ const BACKUPS_MAX = 8;
  * `BACKUPS_MAX` is reached.
  */
 const IDLE_TIMEOUT_MS = 60_000;
-/** When `BACKUPS_MAX` is reached, each client may keep only one backup that has been idle for this long. */
+/** When `BACKUPS_MAX` is reached, backups count as idle after this long, and each client keeps only one idle backup. */
 const EVICTION_IDLE_MS = 2_000;
 
 /** A chunk is sent once it has at least this many bytes. */
@@ -21,6 +21,7 @@ const CHUNK_BYTES = 512 * 1024;
 
 /** The state of one backup, from its first request to its last. */
 class BackupSession {
+  /** True if a peer is fetching one shard. False if a client is fetching a whole backup. */
   readonly isSingleShard: boolean;
   lastRequestAt = 0;
   /** The sender of the most recent request. */
@@ -120,13 +121,14 @@ export class BackupHandler {
   }
 
   /**
-   * @param snapshotId - For a single shard, the cross-shard snapshot from which `group` is read. Zero for a whole
-   *   backup.
+   * @param snapshotId - For a single shard, the cross-shard snapshot (a pinned point-in-time view of all shards) from
+   *   which `group` is read. Zero for a whole backup.
    */
   #openSession(id: number, chunkIndex: number, snapshotId: number, group: number): BackupSession {
     if (chunkIndex !== 0) throw backupLostError();
-    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) this.#evictIdle();
-    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) {
+    const isSingleShard = snapshotId !== 0;
+    if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) this.#evictIdle();
+    if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) {
       throw new EraftError(
         'ERAFT_OVERLOADED',
         `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`,
@@ -134,11 +136,12 @@ export class BackupHandler {
     }
     const isWanted = (): boolean => this.#sessions.get(id) === session;
     const metaGroup = this.#context.multiRaft.metaReplica.groupId;
+    // Zero means that no shard is being waited for. It and the meta group (cluster metadata) use the default message.
     const onShard = (shard: number): void =>
       session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
     const session: BackupSession = new BackupSession(
       snapshotId === 0 ? this.#source.streamAll(isWanted, onShard) : this.#source.streamLocalShard(snapshotId, group),
-      snapshotId !== 0,
+      isSingleShard,
     );
     this.#sessions.set(id, session);
     return session;
@@ -156,8 +159,8 @@ export class BackupHandler {
   }
 
   /**
-   * Counts the unfinished backups of one kind. Whole backups wait for single shards from other nodes, so the two kinds
-   * have separate limits to avoid a deadlock.
+   * Counts the unfinished single-shard backups, or the unfinished whole backups. A whole backup waits for single shards
+   * from other nodes, so a shared limit could deadlock.
    */
   #activeCount(isSingleShard: boolean): number {
     return [...this.#sessions.values()].filter(

@@ -14,8 +14,8 @@ import type { SnapshotHandler } from './snapshot-handler.js';
 const RETRY_MS = 200;
 
 /**
- * How long a revision probe (a minimal scan, see revision-probe.ts) may wait for a leader, or for the local replica to
- * catch up.
+ * How long a revision probe may wait for a leader, or for the local replica to catch up. A probe is a minimal scan that
+ * returns the shard's revision, its write sequence number.
  */
 const PROBE_TIMEOUT_MS = 60_000;
 
@@ -62,8 +62,11 @@ export class BackupSource {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
     const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetry);
+    // If the snapshot's header shows client keys instead of cluster metadata, the store is unsplit and the backup is
+    // complete.
     if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
-    const { id, shards } = await this.#snapshotCoordinator.acquire([{ first: '', end: '' }], shouldRetry, onShard);
+    const unboundedRange = { first: '', end: '' };
+    const { id, shards } = await this.#snapshotCoordinator.acquire([unboundedRange], shouldRetry, onShard);
     try {
       for (const { group, node } of shards) {
         onShard(group);
@@ -86,8 +89,8 @@ export class BackupSource {
   }
 
   /**
-   * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store it is sent only if
-   * there are users.
+   * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store its key range is
+   * marked `system` (only cluster metadata), and the snapshot is sent only if there are user accounts.
    */
   async *#streamMetaGroup(): ByteStream {
     const { multiRaft, stateMachine } = this.#context;
@@ -95,6 +98,7 @@ export class BackupSource {
     const isSplit =
       stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
+      // Learn the leader's revision, and then wait until the local replica has applied it.
       const minRevision = await this.#probeRevision(
         revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS),
       );
@@ -125,7 +129,8 @@ export class BackupSource {
   }
 
   /**
-   * Returns whether a user table has been written. Uses the local copy if the meta group has no leader.
+   * Returns whether the table of user accounts has ever been written. Uses the local copy if the meta group has no
+   * leader.
    *
    * @throws EraftError ERAFT_UNAVAILABLE if this node has not applied the latest user change.
    */
@@ -177,6 +182,7 @@ export class BackupSource {
         });
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
+        // An overload before the first chunk is retried by `streamAll`, without this deadline.
         if (error.code === 'ERAFT_SNAPSHOT_LOST' || (chunkIndex === 0 && error.code === 'ERAFT_OVERLOADED'))
           throw error;
         if (clock.now() > deadline) {

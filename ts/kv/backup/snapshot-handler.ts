@@ -24,12 +24,12 @@ export class SnapshotHandler {
 
   /**
    * Streams a snapshot of the group's locally applied state. Chunks are read from the store on demand and are not
-   * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call `return`,
-   * as `for await` does.
+   * buffered, so the first one arrives quickly for a store of any size. A caller that stops early must call the
+   * generator's `return`, as `for await` does.
    *
    * @param snapshotId - If nonzero, the cross-shard snapshot (a pinned point-in-time view of several shards) to read
-   *   from. It is opened through the meta group, which every node has, so this works even after `group` has left this
-   *   node.
+   *   from. It is opened through the meta group, the metadata group that every node has, so this works even after
+   *   `group` has left this node.
    * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */

@@ -28,12 +28,12 @@ import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './
 const RETRY_MS_MIN = 10;
 const RETRY_MS_MAX = 500;
 /**
- * Writes need time to run between snapshots. After each snapshot, a coordinator therefore waits for `COOLDOWN_FACTOR` ×
- * the snapshot's duration × the number of active coordinators.
+ * A snapshot pauses writes, which need time to run in between. After each snapshot, a coordinator therefore waits for
+ * `COOLDOWN_FACTOR` × the snapshot's duration × the number of nodes that have recently coordinated snapshots.
  */
 const COOLDOWN_FACTOR = 2;
 const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
-/** Smaller ids are reserved for the `SNAPSHOT` constants of scan requests. */
+/** The smallest snapshot id. Scan requests give 0 and 1 special meanings (`SNAPSHOT` in proto/scan-frames.ts). */
 const ID_MIN = 2;
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
@@ -41,6 +41,7 @@ export type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, d
 
 /** A caller that is waiting for the next snapshot. */
 interface SnapshotRequest {
+  /** The shards to pin, each with its key range and its leader's node. */
   readonly shards: readonly PinnedShard[];
   readonly isWanted: () => boolean;
   readonly resolve: (id: number) => void;
@@ -61,8 +62,8 @@ export class SnapshotCoordinator {
   readonly #openSnapshots = new Map<number, OpenSnapshot>();
   #queue: SnapshotRequest[] = [];
   /**
-   * The number of active coordinators, including this node: the highest count that a leader reported for the last
-   * snapshot.
+   * The number of nodes that have recently coordinated snapshots, including this one: the highest count that a shard's
+   * leader reported for the last snapshot.
    */
   #coordinatorCount = 1;
   #isRunning = false;
@@ -79,7 +80,7 @@ export class SnapshotCoordinator {
    * it.
    *
    * @param isWanted - Called before each retry. Returns false to give up.
-   * @param onShard - Called with the shard that is being waited for, or with zero if there is none.
+   * @param onWaitingFor - Called with a shard that has not responded to its probe yet, and with zero once all have.
    */
   async acquire(
     ranges: readonly HexKeyRange[],
@@ -158,15 +159,17 @@ export class SnapshotCoordinator {
     this.#isRunning = false;
   }
 
-  // Runs the drain, pin and validate steps, and returns the snapshot's id.
+  // Runs the drain, pin and validate steps, and returns the snapshot's id. `refCount` is the number of callers that
+  // share it.
   //
   // SAFETY: the read snapshots show the store at a single instant, between the last pin and the first validation.
   // Claim:   at that instant each read snapshot contains all that its shard has committed, and no transaction is
   //          visible in one read snapshot but missing from another.
   // Why:     a read snapshot covers its leader's whole log. After that instant the leader checks that its log has not
   //          grown, and a quorum confirms that there was no other leader. So no reader, watcher or follower can have
-  //          seen newer data. No key has expired either, because only log entries advance the expiry clock. No key is
-  //          locked in any read snapshot, so each transaction is either resolved in all of them or undecided.
+  //          seen newer data. No key has expired either, because only log entries advance the expiry clock. A
+  //          transaction keeps a shard's keys locked until its writes are applied there. No key is locked in any read
+  //          snapshot, so each transaction is visible in all of them or in none.
   // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
   //          barrier that times out early invalidates the snapshot.
   // Tested:  test/scenarios/shards/cross-shard-snapshots.test.ts
@@ -192,6 +195,7 @@ export class SnapshotCoordinator {
   /** Runs one step on `node`. Returns the number of active coordinators that the node has seen. */
   async #runStep(node: number, step: SnapshotStep): Promise<number> {
     if (this.#closeError !== null) throw this.#closeError;
+    // `membership.id` is this node's id.
     if (node === this.#context.multiRaft.membership.id) return await this.#participant.runStep(step, node);
     const send = (requester: Requester): void => {
       if (!this.#sendToPeer(encodeCrossShardSnapshotRequest(step), requester, node, BARRIER_TIMEOUT_MS))

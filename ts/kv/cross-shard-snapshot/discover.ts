@@ -1,5 +1,5 @@
-// The first phase of a cross-shard snapshot (see coordinator.ts): finds the shards that cover the keys, and checks that
-// their leaders are available before any writes are paused.
+// The first phase of a cross-shard snapshot, a point-in-time view of several shards (see coordinator.ts). Finds the
+// shards that cover the keys, and checks that their leaders are available before any writes are paused.
 
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
@@ -21,8 +21,8 @@ import { BARRIER_TIMEOUT_MS } from './participant.js';
 /**
  * Probes the leader of each shard that overlaps `ranges`.
  *
- * @param onShard - Called with a shard that has not responded yet.
- * @returns The shards in key order, as their leaders describe them.
+ * @param onWaitingFor - Called with a shard that has not responded yet.
+ * @returns The shards to pin, in key order, as their leaders describe them.
  * @throws EraftError (rejects)
  */
 export async function discoverShards(
@@ -39,7 +39,8 @@ export async function discoverShards(
   };
   const probe = async (group: number): Promise<void> => {
     const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });
-    writeFrameHeader(frame, 0, FRAME.crossShardSnapshot, group, 0, BARRIER_TIMEOUT_MS);
+    // A shard that cannot respond within the time limit of the later write pause would make the snapshot fail anyway.
+    writeFrameHeader(frame, /* offset */ 0, FRAME.crossShardSnapshot, group, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     const response = await awaitResponse(
       (requester) => context.submit(frame, requester),
       FRAME.crossShardSnapshotReply,

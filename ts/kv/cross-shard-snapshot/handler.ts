@@ -34,14 +34,16 @@ export interface CrossShardSnapshotDeps {
   readonly shards: LocalShards;
   readonly forwarder: Forwarder;
   readonly sendToPeer: SendToPeer;
+  /** Limits the snapshots that this node's clients hold open. */
   readonly readSnapshotsMax: number;
+  /** The idle timeout of a scan's snapshot. */
   readonly readSnapshotIdleMs: number;
 }
 
 /** One client's reference to a cross-shard snapshot. */
 interface ClientRef {
   readonly requester: Requester;
-  /** True if the snapshot serves one round of point reads (`getMany`) instead of a scan. */
+  /** True if the snapshot serves a single `getMany` call instead of a scan. */
   readonly isShortLived: boolean;
   /** The snapshot id. Zero while the snapshot is being created. */
   id: number;
@@ -62,9 +64,14 @@ export class CrossShardSnapshotHandler {
     this.coordinator = new SnapshotCoordinator(context, this.#participant, deps.sendToPeer);
   }
 
-  /** @throws ERAFT_BAD_REQUEST */
+  /**
+   * Handles a client's request to open or close a snapshot, or a step of the snapshot protocol.
+   *
+   * @throws ERAFT_BAD_REQUEST
+   */
   handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
     const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
+    // Node 0 stands for a sender that is not a peer. A probe from this node's own coordinator also arrives that way.
     if (node === 0 && !['open', 'probe', 'close'].includes(request.type))
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#execute(request, pending, node)
@@ -114,8 +121,9 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * Adds the reference, unless its client already holds as many snapshots as there are free slots. Short-lived
-   * snapshots are counted separately, so that scans cannot starve `getMany`.
+   * Adds the reference, or throws ERAFT_OVERLOADED. There are `readSnapshotsMax` slots, and a client must hold fewer
+   * snapshots than there are free slots, so that one client cannot take them all. Short-lived snapshots have their own
+   * slots, so that scans cannot starve `getMany`.
    */
   #admit(ref: ClientRef): void {
     const { readSnapshotsMax } = this.#deps;
@@ -130,9 +138,8 @@ export class CrossShardSnapshotHandler {
   }
 
   /**
-   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. A read carries
-   * the snapshot id in its `minRevision` field. The request goes to the node that pinned the shard's read snapshot,
-   * even if the shard has moved since.
+   * Handles a read or scan that names a cross-shard snapshot, and returns false for any other request. The request goes
+   * to the node that pinned the shard's RocksDB read snapshot, even if the shard has moved since.
    *
    * @throws EraftError
    */
@@ -143,6 +150,7 @@ export class CrossShardSnapshotHandler {
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
+    // A read has no field for the snapshot id, and reuses `minRevision` for it.
     const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
     const node =
       this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
@@ -150,15 +158,18 @@ export class CrossShardSnapshotHandler {
     for (const ref of this.#refsOf(pending.requester, id))
       ref.expiresAt = clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : readSnapshotIdleMs);
     if (node !== multiRaft.membership.id) {
+      // `isLeaderOnly` marks a request that was already routed, and must not be forwarded again.
       if (!pending.isLeaderOnly && forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
-    // every node has. A minimum revision of -1 means that the read does not wait for any revision.
-    if (readSummary === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
+    // The storage engine finds the read snapshot by the requested key, so any group can serve the read. Use the meta
+    // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
+    // any write.
+    if (readSummary === null)
+      shards.metaShard.reads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
     else shards.metaShard.reads.addRead(body, { ...readSummary, minRevision: -1 }, pending);
     return true;
   }

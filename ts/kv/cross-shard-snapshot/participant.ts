@@ -1,5 +1,6 @@
-// Runs the steps of a cross-shard snapshot (probe, drain, pin and validate) on the shards that this node leads. See
-// coordinator.ts for the order of the steps and the safety argument.
+// Runs the steps of a cross-shard snapshot (probe, drain, pin and validate) on the shards that this node leads. Such a
+// snapshot is a point-in-time view made of one pinned RocksDB read snapshot per shard. The node that drives the steps
+// is its coordinator. See coordinator.ts for their order and the safety argument.
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { type PinnedShard, type SnapshotStep, toHex } from '../../proto/cross-shard-snapshot.js';
@@ -15,13 +16,13 @@ import type { Shard } from '../shard.js';
 export const BARRIER_TIMEOUT_MS = 1_500;
 /** Pinned read snapshots are dropped if their coordinator does not renew them for this long. */
 export const PIN_TIMEOUT_MS = 60_000;
-/** The limit for all coordinators together. Each coordinator also applies its own `readSnapshotsMax`. */
+/** The limit on the snapshots of all coordinators together. */
 const SNAPSHOTS_MAX = 4_096;
 
 /** A node counts as an active coordinator for this long after it last started a snapshot. */
 const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
 
-const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, 0, 0);
+const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, /* flags */ 0, /* minRevision */ 0);
 
 /** A shard, and the term in which this node leads it. */
 interface Leadership {
@@ -79,8 +80,8 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Checks, without blocking writes, that the shard could join a snapshot promptly. When it resolves, keys whose TTL
-   * has passed have expired.
+   * Checks, without blocking writes, that the shard could join a snapshot promptly. Its linearizable read also waits
+   * until overdue keys have expired, so that the snapshot does not contain them.
    */
   async probe(group: number): Promise<PinnedShard> {
     const { clock, multiRaft } = this.#context;
@@ -90,8 +91,8 @@ export class SnapshotParticipant {
     await this.#confirmLeadership(leadership);
     const deadline = clock.now() + BARRIER_TIMEOUT_MS;
     await this.#waitUntil(leadership, deadline, () => applier.applied >= lastIndex);
-    // Wait for the current transaction locks to be resolved. A lock whose coordinator is unavailable would block the
-    // drain step.
+    // Wait until the current locks of cross-shard transactions are released. A lock that is stuck would block the drain
+    // step.
     for (let lockNames = this.#txnLockNames(group); lockNames.length > 0; ) {
       const { applied } = applier;
       await this.#waitUntil(leadership, deadline, () => applier.applied > applied);
@@ -116,7 +117,7 @@ export class SnapshotParticipant {
     else if (step.type === 'pin') await this.#pin(id);
     else if (step.type === 'validate') await this.#validate(id);
     else if (step.type === 'drop') this.#drop(id);
-    else if (this.has(id)) this.#renewPin(id);
+    else if (this.has(id)) this.#renewPin(id); // the 'renew' step
     return this.#coordinatorSeenAt.size;
   }
 
@@ -138,6 +139,7 @@ export class SnapshotParticipant {
     this.#barriers.set(id, barrier);
     const drain = (target: BarrierShard): Promise<void> => {
       let isDrained = false;
+      // `requestTurn` makes `afterApply` run soon, which re-checks the waits.
       const pause = target.shard.transactions.pauseLocking(() => {
         isDrained = true;
         this.#context.multiRaft.requestTurn();
@@ -247,7 +249,7 @@ export class SnapshotParticipant {
   async #confirmLeadership(leadership: Leadership): Promise<void> {
     const { groupId } = leadership.shard.replica;
     const frame = new Uint8Array(EMPTY_READ_FRAME);
-    writeFrameHeader(frame, 0, FRAME.read, groupId, 0, BARRIER_TIMEOUT_MS);
+    writeFrameHeader(frame, /* offset */ 0, FRAME.read, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
     await awaitResponse(
       (requester) => this.#context.submit(frame, requester),
       FRAME.readReply,
@@ -257,8 +259,8 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. Transactions that the shard
-   * itself coordinates are excluded.
+   * Returns the ids of the locks that cross-shard transactions hold on this shard's keys. The state machine also lists
+   * the locks that this shard's own transactions hold in other shards, and those are filtered out.
    */
   #txnLockNames(group: number): string[] {
     const locks = this.#context.stateMachine.transactionLocks(group);
@@ -273,6 +275,7 @@ export class SnapshotParticipant {
 
   #rangeOf(group: number): { readonly first: string; readonly end: string } {
     const range = this.#context.stateMachine.keyRange(group);
+    // `system` means that the first split has left this group with only cluster metadata.
     if (range === null || range.system) throw snapshotError(group, 'has split');
     return { first: toHex(range.start), end: toHex(range.end) };
   }

@@ -29,7 +29,7 @@ export class CachedReads {
   getCached(key: Bytes): CachedValue {
     const error = checkLocalReadsAllowed(this.#context.multiRaft);
     if (error !== null) throw error;
-    return this.#lookUp(key, false);
+    return this.#lookUp(key, /* isLinearizable */ false);
   }
 
   /**
@@ -52,8 +52,8 @@ export class CachedReads {
   }
 
   /**
-   * If the value does not fit in the buffer, the state machine returns `CACHED_READ.bufferTooSmall` minus the required
-   * size, and the lookup is repeated with a larger buffer.
+   * Reads a value from the state machine's memory. `stateMachine.getCached` returns the value's length, or a negative
+   * code. If the buffer is too small, the code is `CACHED_READ.bufferTooSmall` minus the required size.
    */
   #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
     const key = this.#encodeKey(inputKey);
@@ -78,7 +78,10 @@ export class CachedReads {
     return length > LIMITS.keyBytesMax ? null : new Uint8Array(this.#keyBuffer.buffer, 0, length);
   }
 
-  /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
+  /**
+   * Finds the shard of the key that `#encodeKey` has just written to `#keyBuffer`. If the shard map is stale, the state
+   * machine reports a miss. Before the first split, all keys are in the meta group.
+   */
   #shardOf(key: Uint8Array): Shard | undefined {
     const { shardMap, metaReplica } = this.#context.multiRaft;
     const { shards } = shardMap;
@@ -97,9 +100,11 @@ export class CachedReads {
 // Tested:  test/embed/cached-reads.test.ts
 function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
+    // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
     replica.raft.conf.allVoters.length === 1 &&
     replica.raft.conf.isVoter(replica.raft.id) &&
+    // Reads are delayed while a key is due to expire but is still visible.
     !expiry.shouldDelayReads()
   );
 }

@@ -7,11 +7,14 @@ import type { PendingScan, ReadRound } from './read-round.js';
 
 /** A read or scan that is paused because its connection cannot accept the response yet. */
 export interface ParkedRead {
-  /** The batch of reads in which the request arrived. */
+  /** The batch of reads in which the request arrived. It becomes invalid if its replica stops or loses leadership. */
   readonly round: ReadRound;
   readonly pending: PendingRequest;
   readonly body: Uint8Array;
-  /** Identifies the callback that receives the storage engine's result. Zero for a scan. */
+  /**
+   * The id of the callback that receives the storage engine's result. Zero for a scan, which registers its callback
+   * when it starts.
+   */
   readonly tag: number;
   /** Null for a point read. */
   readonly scan: PendingScan | null;
@@ -20,8 +23,8 @@ export interface ParkedRead {
 }
 
 /**
- * The parked reads of one response sink. Small responses do not wait for large ones, because all HTTP clients share one
- * sink.
+ * The parked reads of one sink. Small responses do not wait for large ones, because one sink may serve many clients
+ * (all HTTP clients share one).
  */
 interface SinkQueues {
   smallReads: ParkedRead[];
@@ -57,8 +60,8 @@ export class ParkedReads {
   takeReady(): ParkedRead[] {
     const ready: ParkedRead[] = [];
     for (const [sink, { smallReads, largeReads }] of this.#queuesBySink) {
-      if (!sink.alive || canAccept(sink, false)) ready.push(...smallReads.splice(0, 1));
-      if (!sink.alive || canAccept(sink, true)) ready.push(...largeReads.splice(0, 1));
+      if (!sink.alive || canAccept(sink, /* isLarge */ false)) ready.push(...smallReads.splice(0, 1));
+      if (!sink.alive || canAccept(sink, /* isLarge */ true)) ready.push(...largeReads.splice(0, 1));
       if (smallReads.length + largeReads.length === 0) this.#queuesBySink.delete(sink);
     }
     return ready;

@@ -11,8 +11,8 @@ import { type PendingScan, paddedReadBytes, READ_PREFIX_BYTES, ReadRound } from 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 /**
- * The offset of the first result in the output buffer. It leaves space to write the response's frame header in place,
- * over the result's prefix.
+ * The offset of the first result in the output buffer. Each result has a short prefix, which is later overwritten by
+ * the longer frame header. This offset leaves space for the difference.
  */
 const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
 
@@ -21,7 +21,10 @@ const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
  * starved.
  */
 const TURN_BYTES = 4 * 1024 * 1024;
-/** The per-turn budget for unparked reads, which are usually large. They are served after the other reads. */
+/**
+ * The per-turn budget for unparked reads: those that resume after waiting for a slow client. They are usually large,
+ * and are served after the other reads.
+ */
 const UNPARKED_TURN_BYTES = 1024 * 1024;
 /** The maximum number of reads in one call to the storage engine. */
 const CALL_READS_MAX = 256;
@@ -31,8 +34,9 @@ const ASYNC_READS_MAX = 32;
 const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
 
 /**
- * Returns an error if this node must not serve reads from its local data. That is the case after an identity mismatch,
- * such as a wiped data directory, where lost keys would appear never to have existed.
+ * Returns an error if this node must not serve reads from its local data. That is the case if its data directory is not
+ * the one that the cluster has recorded for it, for example after a wipe. Lost keys would then appear never to have
+ * existed.
  */
 export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): EraftError | null {
   return multiRaft.membership.state === 'identityMismatch'
@@ -40,7 +44,7 @@ export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): Eraft
     : null;
 }
 
-/** A scan whose round has been confirmed and applied. */
+/** A scan that may start: its ReadIndex, if it needs one, has been confirmed and applied. */
 interface ReadyScan {
   readonly round: ReadRound;
   readonly scan: PendingScan;
@@ -63,8 +67,8 @@ export class ReadExecutor {
   readonly #scansBySink = new Map<ResponseSink, ReadyScan[]>();
   #scansInFlight = 0; // the scans that are running on the read threads
   /**
-   * The reads and scans in flight on the read threads. An array, because it is short and a Set would delay their
-   * garbage collection (see base/number-map.ts).
+   * The reads and scans in flight on the read threads. It is an array because it is short, and because a Set would
+   * delay the garbage collection of removed requests (see base/number-map.ts).
    */
   readonly #asyncReads: PendingRequest[] = [];
   /**
@@ -73,7 +77,7 @@ export class ReadExecutor {
    */
   readonly #smallOnlyBodies = new Map<PendingRequest, Uint8Array>();
   readonly #largeResponseSinks = new WeakSet<ResponseSink>(); // sinks whose last response was large
-  #isRunSmallOnly = false; // the next run of reads may produce only small responses
+  #isRunSmallOnly = false; // limits the next run (see `#nextRunEnd`) to small responses
   #readyRounds: ReadRound[] = [];
   #unparkedRounds: ReadRound[] = [];
   #turnBytesLeft = TURN_BYTES;
@@ -102,10 +106,10 @@ export class ReadExecutor {
   }
 
   serve(): void {
-    if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, false);
+    if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, /* isUnparked */ false);
     if (!this.#parked.isEmpty && this.#unparkedRounds.length === 0) this.#unpark();
     const hasUnparked = this.#unparkedRounds.length > 0;
-    if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
+    if (hasUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, /* isUnparked */ true);
     if (this.#scansBySink.size > 0) this.#serveScans();
     // At `ASYNC_READS_MAX` no turn is requested here, because the next read that completes requests one.
     if ((hasUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
@@ -131,6 +135,7 @@ export class ReadExecutor {
       const body = this.#smallOnlyBodies.size === 0 ? undefined : this.#smallOnlyBodies.get(pending);
       if (body !== undefined) this.#smallOnlyBodies.delete(pending);
       const isLarge = end - start > SMALL_RESPONSE_BYTES;
+      // A non-zero status is an error, whose response is always small.
       const fits = status !== 0 || canAccept(pending.sink, isLarge);
       if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, status, bytes, start, end);
       else {
@@ -148,6 +153,7 @@ export class ReadExecutor {
     for (const round of rounds) {
       if (identityError !== null) this.failRound(round, (pending) => this.#context.reject(pending, identityError));
       else if (round.isInvalid) this.rejectNotLeader(round);
+      // `slab` is the pooled buffer with the round's requests. Clearing it returns its memory.
       else if (this.#serveRound(round, isUnparked)) round.slab.clear();
       else break;
       doneCount += 1;
@@ -176,11 +182,11 @@ export class ReadExecutor {
       else this.#context.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
       return;
     }
-    writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, 0);
+    writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
     if (!round.isInvalid) pending.reply(frame);
     else {
-      pending.onReply?.(frame, false); // lets the observer close a read snapshot that this scan opened
+      pending.onReply?.(frame, /* isDelivered */ false); // `onReply` then closes any RocksDB snapshot that the scan pinned
       this.#context.rejectNotLeader(pending);
     }
   }
@@ -256,7 +262,8 @@ export class ReadExecutor {
       const isSmallOnly = sendCapacity === 'small';
       if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isRunSmallOnly)) return end;
       this.#isRunSmallOnly = isSmallOnly;
-      if (mustSkip) this.#parkNextRead(round, false);
+      // A read that is expected to be large is parked even if it would fit, so that it runs alone and after the others.
+      if (mustSkip) this.#parkNextRead(round, /* isLarge */ false);
       end += paddedReadBytes(length);
     }
     return end;
@@ -276,8 +283,9 @@ export class ReadExecutor {
   }
 
   /**
-   * Executes the round's reads up to the offset `end`, and responds to them. The engine returns a negative size if the
-   * output buffer is too small, and an empty result for a read that continues on a read thread.
+   * Executes the round's reads up to the offset `end`, and responds to them. Requests and results both start with a u32
+   * length and a u32 tag. The engine returns minus the required size if the output buffer is too small, and an empty
+   * result for a read that continues on a read thread.
    */
   #readRun(round: ReadRound, end: number): void {
     const { stateMachine, multiRaft } = this.#context;
@@ -288,7 +296,7 @@ export class ReadExecutor {
       : this.#output;
     let written = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
     if (written < 0 && this.#isRunSmallOnly) {
-      this.#parkNextRead(round, true);
+      this.#parkNextRead(round, /* isLarge */ true);
       return;
     }
     while (written < 0) {
@@ -313,7 +321,10 @@ export class ReadExecutor {
         this.#asyncReads.push(pending);
         if (this.#isRunSmallOnly)
           this.#smallOnlyBodies.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
-      } else multiRaft.tags.release(u32At(output, offset + 4))?.(0, output, start, start + length);
+      } else {
+        const complete = multiRaft.tags.release(u32At(output, offset + 4));
+        complete?.(/* status */ 0, output, start, start + length);
+      }
       offset += paddedReadBytes(length);
     }
     if (this.#output.length > OUTPUT_RETAINED_BYTES_MAX) this.#output = new Uint8Array(OUTPUT_BUFFER_BYTES);
@@ -322,7 +333,7 @@ export class ReadExecutor {
   #startScan(scan: PendingScan, round: ReadRound): void {
     const { pending, body, onSnapshotMissing } = scan;
     if (pending.releaseIfAbandoned()) return;
-    if (!canAccept(pending.sink, true)) {
+    if (!canAccept(pending.sink, /* isLarge */ true)) {
       this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
       return;
     }
@@ -336,6 +347,7 @@ export class ReadExecutor {
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
       this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
     });
+    // A watch reads a page of recent changes, which is scheduled like a scan.
     if (pending.isWatch) stateMachine.readChanges(round.replica.groupId, tag, body);
     else stateMachine.scan(round.replica.groupId, tag, body, 0, body.length);
   }
@@ -343,6 +355,7 @@ export class ReadExecutor {
   #park(parked: ParkedRead): void {
     const { pending, tag } = parked;
     const { sink } = pending;
+    // Only a read that waits for its client is charged to the parked budget.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
       this.#context.multiRaft.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';

@@ -23,8 +23,9 @@ export interface SharedReadState {
   readonly executor: ReadExecutor;
   readonly readBudget: RequestBudget;
   /**
-   * The budget for reads that wait because of their client: for a revision that it requested, or until it has consumed
-   * earlier responses. It is separate, so that these reads cannot crowd out others.
+   * The limit on reads that wait because of their client: either for a minimum revision that the client requested, or
+   * for the client to consume earlier responses. It is separate from `readBudget`, so that these reads cannot crowd out
+   * others.
    */
   readonly parkedBudget: RequestBudget;
   /** Registers a read queue to be processed in every turn until it is idle. */
@@ -101,7 +102,8 @@ export class ReadQueue {
   /**
    * Queues a ScanRequest. `body` is valid only during the call.
    *
-   * @param minRevision - Pass -1 for a scan of a read snapshot that is already open.
+   * @param minRevision - The shard revision (a counter of its commands) that a stale scan waits for. Pass -1 to never
+   *   wait, as for a scan of an open read snapshot (a pinned RocksDB snapshot).
    * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
    *   request.
    */
@@ -125,7 +127,10 @@ export class ReadQueue {
     this.#markActive();
   }
 
-  /** Issues one ReadIndex request for all linearizable reads of this turn. */
+  /**
+   * Issues one ReadIndex request for all linearizable reads of this turn. They wait instead if too many rounds are in
+   * flight, or while a key is due to expire but is still visible.
+   */
   requestReadIndex(): void {
     const round = this.#openRound;
     if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#expiry.shouldDelayReads()) return;
@@ -155,7 +160,7 @@ export class ReadQueue {
     if (this.#openRound !== null) this.#replica.schedule();
   }
 
-  /** Drops the abandoned reads that wait for a revision. Called once per tick. */
+  /** Drops the reads that timed out or lost their client while waiting for a revision. Called once per tick. */
   sweep(): void {
     this.#revisionWaits.sweep();
   }
@@ -175,7 +180,8 @@ export class ReadQueue {
       this.#confirmed.shift();
       this.#shared.executor.add(round);
     }
-    // Stop if no read waits for anything that is in the log. Applying early would only cause many small RocksDB writes.
+    // Stop if no read can be unblocked by applying the log, whose last command has `lastRevision`. Applying early would
+    // only cause many small RocksDB writes.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.isIdle) return false;
     replica.applyNow();
@@ -185,9 +191,9 @@ export class ReadQueue {
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
     const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
-    const fail = (pending: PendingRequest): void => pending.fail(makeError(false));
+    const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
     for (const round of rounds) if (round !== null) this.#shared.executor.failRound(round, fail);
-    this.#revisionWaits.failAll(() => makeError(false));
+    this.#revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
     this.#openStaleRound = null;
@@ -239,7 +245,7 @@ export class ReadQueue {
   }
 
   #newRound(): ReadRound {
-    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, 0);
+    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, /* term */ 0);
   }
 
   #markActive(): void {

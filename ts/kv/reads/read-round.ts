@@ -3,14 +3,17 @@ import type { Replica } from '../../multiraft/replica.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { PendingRequest } from '../pending-request.js';
 
-/** The size of the prefix of each read in `ReadRound.slab`: a u32 length and a u32 tag. */
+/** The size of the prefix of each read in `ReadRound.slab`: a u32 length and a u32 tag (a callback id). */
 export const READ_PREFIX_BYTES = 8;
 
-/** A request for a page of keys, or for a page of the change log. */
+/** A request for a page of keys, or a watch's request for a page of recent changes. */
 export interface PendingScan {
   readonly pending: PendingRequest;
   readonly body: Uint8Array;
-  /** Called if the scan's read snapshot is not on this node. Returns true if it has handled the request. */
+  /**
+   * Called if the pinned RocksDB snapshot from which the scan reads is not on this node. Returns true if it has handled
+   * the request.
+   */
   readonly onSnapshotMissing: (() => boolean) | null;
 }
 

@@ -39,8 +39,9 @@ export class ReadSnapshotTracker {
   /**
    * Tracks a scan that uses a read snapshot.
    *
-   * @param snapshotId - The id of an open read snapshot, or `SNAPSHOT.open` to open one.
-   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as there are free slots.
+   * @param snapshotId - The id of an existing read snapshot, or the sentinel `SNAPSHOT.open` to open a new one.
+   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as there are free slots. One
+   *   client can thus take at most half of the slots that the others leave.
    */
   trackScan(pending: PendingRequest, snapshotId: number): void {
     // A forwarding node has already applied this limit to its own clients.
@@ -95,6 +96,7 @@ export class ReadSnapshotTracker {
     this.#opening.delete(pending);
     if (frame[0] !== FRAME.scanPage) return;
     const { more, snapshot } = decodeScanPage(frameBody(frame));
+    // The storage engine releases the snapshot itself after the last page.
     if (!more) this.#open.delete(requestedId);
     else if (isDelivered)
       this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });

@@ -22,10 +22,10 @@ interface RevisionWait {
 }
 
 /**
- * The stale reads of one group that wait until the local replica has applied their `minRevision`.
+ * The stale (non-linearizable) reads of one group that wait until the local replica has applied their `minRevision`.
  *
- * Revisions are counted per shard. A client may pass one from another shard, which this shard might never reach. So the
- * leader is probed for its current revision, and the reads wait only for that one.
+ * A revision counts the commands of one shard. A client may pass a revision from another shard, which this shard might
+ * never reach. So this class asks the leader for its current revision (a probe), and no read waits for a higher one.
  */
 export class RevisionWaits {
   readonly #context: KvContext;
@@ -79,9 +79,11 @@ export class RevisionWaits {
     pending.timeoutReason = `node ${multiRaft.membership.id} has ${missingDescription} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
-    // Only an unsplit store serves keys from the meta group (group 1), so the revision cannot be from another shard.
+    // The meta group (group 1) serves user keys only before the first split. No other shard exists then, so no probe is
+    // needed.
     if (this.#replica === multiRaft.metaReplica) return;
     this.#unprobed.push(wait);
+    // Probe at once if the revision is beyond the end of the local log. Otherwise the next tick is soon enough.
     if (minRevision > this.#replica.lastRevision) this.#probeLeader();
   }
 
@@ -108,7 +110,8 @@ export class RevisionWaits {
     const { appliedRevision } = this;
     this.#lowestAwaited = Number.POSITIVE_INFINITY;
     const range = this.#context.stateMachine.keyRange(this.#replica.groupId);
-    // There may be many waits, so their keys are checked only after a split.
+    // There may be many waits, so their keys are checked only after a split. A split either lowers `end`, or leaves the
+    // group with cluster metadata only (`system`).
     const isRangeUnchanged =
       range === null || (range.system === this.#lastRange?.system && equalBytes(range.end, this.#lastRange.end));
     this.#lastRange = range;
@@ -141,6 +144,7 @@ export class RevisionWaits {
     if (range === null) return;
     const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
     const reply = (response: Uint8Array): void => {
+      // A leader frame is only a routing hint. The actual response follows.
       if (response[0] === FRAME.leader) return;
       this.#isProbing = false;
       if (response[0] === FRAME.scanPage) this.#capMinRevisions(probed, decodeScanPage(frameBody(response)).revision);

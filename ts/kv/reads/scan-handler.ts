@@ -11,6 +11,7 @@ import type { Shard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
+const NO_MIN_REVISION = -1;
 
 export interface ScanHandlerDeps {
   readonly context: KvContext;
@@ -50,25 +51,36 @@ export class ScanHandler {
   }
 
   /**
-   * Handles a scan request. A page of an open read snapshot needs no ReadIndex round and no minimum revision (-1),
-   * because its contents were fixed when the snapshot was opened.
+   * Handles a scan request. A page of an existing read snapshot needs neither ReadIndex nor a minimum revision, because
+   * its contents were fixed when the snapshot was opened.
    */
   handle(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
+    // Registers the scan to be retried later, in case it hits a transaction's lock.
     shard.transactions.retryIfBlocked(frame, pending);
+    // `SNAPSHOT.open` requests a new snapshot. Any value other than the two sentinels is the id of an existing one.
     const usesOpenSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
     if (linearizable && !usesOpenSnapshot) {
-      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addScan(body, true, 0, pending, null));
+      this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
+        shard.reads.addScan(body, /* linearizable */ true, /* minRevision */ 0, pending, /* onSnapshotMissing */ null),
+      );
       return;
     }
     let forwardToLeader: (() => boolean) | null = null;
+    // `isLeaderOnly` marks a request that must not be forwarded, for example because it already has been.
     if (usesOpenSnapshot && !pending.isLeaderOnly) {
       const copy = copySlice(frame, 0, frame.length);
       forwardToLeader = () => this.#forwardToLeader(copy, pending, shard);
     }
-    shard.reads.addScan(body, false, usesOpenSnapshot ? -1 : minRevision, pending, forwardToLeader);
+    shard.reads.addScan(
+      body,
+      /* linearizable */ false,
+      usesOpenSnapshot ? NO_MIN_REVISION : minRevision,
+      pending,
+      forwardToLeader,
+    );
   }
 
   handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
@@ -76,7 +88,9 @@ export class ScanHandler {
     this.readSnapshots.forget(snapshotId);
     if (pending.isLeaderOnly) this.#deps.context.stateMachine.closeReadSnapshot(snapshotId);
     else this.#closeSnapshot(snapshotId, shard.replica.groupId);
-    pending.reply(encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, 0, EMPTY_BYTES));
+    pending.reply(
+      encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, /* deadlineMs */ 0, EMPTY_BYTES),
+    );
   }
 
   /**
@@ -92,8 +106,9 @@ export class ScanHandler {
   #closeSnapshot(snapshotId: number, group: number): void {
     const { context, shards } = this.#deps;
     context.stateMachine.closeReadSnapshot(snapshotId);
+    // The defaults skip the notification if the group no longer has a local replica.
     const { role = 'leader', leader = 0 } = shards.get(group)?.replica.raft ?? {};
     if (role !== 'leader' && leader !== 0)
-      this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, 0), nodeOf(leader));
+      this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0), nodeOf(leader));
   }
 }

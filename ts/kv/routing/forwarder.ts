@@ -7,6 +7,9 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
 
+/** The fewest requests in flight at which `forward` searches for abandoned ones. */
+const SWEEP_THRESHOLD_MIN = 1024;
+
 interface ForwardedRequest {
   readonly pending: PendingRequest;
   readonly target: ReplicaId;
@@ -30,7 +33,7 @@ export class Forwarder {
   /** The ids in `#inFlight` that belong to watches. */
   readonly #watchIds = new Set<number>();
   #nextId: number;
-  #sweepThreshold = 1024;
+  #sweepThreshold = SWEEP_THRESHOLD_MIN;
 
   constructor(context: KvContext) {
     this.#context = context;
@@ -44,7 +47,10 @@ export class Forwarder {
 
   /**
    * Forwards a copy of `frame`, or rejects the request if too many are in flight. Watches may use only half of that
-   * limit. Returns false if `target` is unreachable or its queue is full, in which case the request is untouched.
+   * limit.
+   *
+   * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
+   *   which case the caller still owns the request.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
     const { network, multiRaft, clock, limits, counters } = this.#context;
@@ -68,13 +74,17 @@ export class Forwarder {
     this.#inFlight.add(forwardId, { pending, target });
     if (pending.isWatch) this.#watchIds.add(forwardId);
     pending.dispatchState = 'dispatched';
+    // The request no longer holds memory here, and `forwardFramesMax` limits it from now on.
     pending.releaseBudget();
     if (pending.kind !== FRAME.status) counters.forwarded++;
     multiRaft.requestNetworkFlush();
     return true;
   }
 
-  /** Relays a response unchanged. It is a client frame that already carries the client's request id. */
+  /**
+   * Relays a response unchanged. `head` is the forwarding header, and `frame` is a client frame that already carries
+   * the client's request id.
+   */
   onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { requestId: forwardId } = decodeForward(head);
     const forwarded = this.#inFlight.get(forwardId);
@@ -105,10 +115,13 @@ export class Forwarder {
     this.#watchIds.delete(forwardId);
   }
 
-  /** Removes abandoned requests, whose responses may never arrive. */
+  /**
+   * Removes the requests that have timed out or whose client has disconnected, because their responses may never
+   * arrive.
+   */
   #sweep(): void {
     for (const forwardId of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned()))
       this.#remove(forwardId);
-    this.#sweepThreshold = Math.max(1024, 2 * this.#inFlight.size);
+    this.#sweepThreshold = Math.max(SWEEP_THRESHOLD_MIN, 2 * this.#inFlight.size);
   }
 }

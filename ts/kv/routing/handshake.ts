@@ -28,8 +28,8 @@ interface WaitingHello {
 /**
  * Handles the client handshake: a Hello frame, to which the node responds with a Welcome frame.
  *
- * A new cluster has formed once it has applied the log entry that sets its id. A Hello that arrives earlier waits for
- * the id, because a client without it could not detect a different cluster at the same addresses later.
+ * A new cluster has formed once it has applied the log entry that sets the cluster id. A Hello that arrives earlier
+ * waits until then. The client needs the id to notice if a different cluster later runs at the same addresses.
  */
 export class HandshakeHandler {
   readonly #options: HandshakeOptions;
@@ -62,8 +62,8 @@ export class HandshakeHandler {
   }
 
   /**
-   * While the cluster id is unknown, applies committed entries immediately, because one of them may set the id. Returns
-   * whether there were entries to apply.
+   * While the cluster id is unknown, makes the meta group (the Raft group with the cluster's metadata) apply its
+   * committed entries immediately, because one of them may set the id. Returns whether there were entries to apply.
    */
   requestApplyUntilFormed(): boolean {
     const { membership, metaReplica } = this.#context.multiRaft;
@@ -138,6 +138,7 @@ function welcomeFrame(options: HandshakeOptions, clusterId: string, hello: Hello
   const { nodeId, version, inflightBatchesMax } = options;
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
+    // The only optional feature is `direct`: this node rejects requests that it would otherwise forward to the leader.
     features: hello.features & FEATURE.direct,
     cluster: clusterId,
     node: nodeId,

@@ -12,9 +12,9 @@ import { PeerRequester } from './peer-requesters.js';
  *
  * SAFETY: requests that were forwarded to a replica that is no longer the leader.
  * Claim:   a request is never forwarded in a cycle.
- * Why:     such a request is normally rejected. There are two exceptions. A replica that transferred its leadership in
- *          the previous term forwards it to the leader of the current term, so each further hop is in a later term. A
- *          request from a node without a replica is forwarded once more, by a node that has one.
+ * Why:     a forwarded request is rejected instead of forwarded again, with two exceptions. First, a replica that
+ *          transferred its leadership in the previous term forwards it to the current leader, so each such hop leads to
+ *          a later term. Second, a request that came from a node without a replica may take one extra hop.
  * Tested:  test/kv/leadership-transfer.test.ts
  */
 export class LeaderDispatcher {
@@ -45,13 +45,14 @@ export class LeaderDispatcher {
     else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending))
       this.#context.rejectNotLeader(pending);
     else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
+      // Send the client the leader's address, so that it can avoid the extra hop.
       if (!isLeaderOnly) leaderHints.sendHintOnce(pending.requester);
     } else leaderWaitQueue.enqueue(frame, pending);
   }
 
   /**
-   * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
-   * node instead of waiting here.
+   * Returns whether this replica transferred its leadership in the previous term, and the successor is reachable. The
+   * successor is the known leader, or else the target of that transfer.
    */
   #canReachTransferee({ raft }: Replica<PendingRequest>): boolean {
     return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));

@@ -51,6 +51,7 @@ export class LeaderHints {
     const previousId = this.#leader.id;
     const isSame = isDeepStrictEqual(leader, this.#leader);
     if (isSame && endpoints === this.#endpoints) return false;
+    // Keep the old object if it is equal, because subscribers compare hints by identity.
     if (!isSame) this.#leader = leader;
     this.#endpoints = endpoints;
     this.#notified = new WeakSet();
@@ -75,6 +76,7 @@ export class LeaderHints {
 /** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
 export function notLeaderError(leader: LeaderHint, localId: ReplicaId, group: number): EraftError {
   const { id } = leader;
+  // Users see the leader of the meta group, which stores the cluster's metadata, as the leader of the whole cluster.
   const shardSuffix = group === META_GROUP ? '' : ` of shard ${group}`;
   const message = id === 0 ? `there is no leader${shardSuffix}` : `node ${id} is the leader${shardSuffix}`;
   const isOtherNode = id !== 0 && id !== localId;

@@ -39,15 +39,16 @@ export class LeaderTracker {
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#options.nodeId || this.#options.network.connected(id)) return true;
+    // The shard map is this node's cache of every shard's key range and leader.
     return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.groupId);
   }
 
-  /** Explains why the meta group has no leader. */
+  /** Explains why the meta group has no leader, for timeout errors. A leader may have appeared since the timeout. */
   get noLeaderReason(): string {
     return explainNoLeader(this.#options, this.#options.multiRaft.metaReplica) ?? 'a leader has just been elected';
   }
 
-  /** Returns whether the store is split into shards and the shard of `key` has no known leader. */
+  /** Returns whether the shard of `key` has no known leader. Always false while the store has only one shard. */
   isShardLeaderless(key: Bytes): boolean {
     const { shardMap } = this.#options.multiRaft;
     return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
@@ -66,6 +67,7 @@ export class LeaderTracker {
   tick(): void {
     for (const listener of this.#tickListeners) listener();
     this.refreshAddresses();
+    // The hint of a removed node rotates through the members over time.
     if (this.#options.multiRaft.membershipState === 'removed') this.refreshHints(this.#shards.metaShard);
   }
 
@@ -100,8 +102,8 @@ export class LeaderTracker {
   }
 
   /**
-   * Refreshes all hints if a client address has changed. An embedded node can start or stop serving clients at any
-   * time.
+   * Refreshes all hints if a client address has changed. A node that is embedded in an application can start or stop
+   * serving clients at any time.
    */
   refreshAddresses(): void {
     const addresses = this.#options.multiRaft.membership.ids.map((member) => this.addressOf(member)).join();

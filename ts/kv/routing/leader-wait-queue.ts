@@ -18,7 +18,7 @@ export class LeaderWaitQueue {
   readonly #onEnqueue: () => void;
 
   /**
-   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param budget - The node-wide limit on the number and bytes of requests that wait for a leader.
    * @param onEnqueue - Called when a request is queued. The queue's user must then call `sweep` and `release`
    *   periodically until the queue is empty.
    */
@@ -55,6 +55,7 @@ export class LeaderWaitQueue {
       if (pending.releaseIfAbandoned()) continue;
       pending.releaseBudget(); // otherwise its own charge could stop it from being queued again
       dispatch(frame, pending);
+      // The queue is non-empty only if `dispatch` has queued the request again.
       if (this.#requests.length === 0) continue;
       this.#requests = this.#requests.concat(requests.slice(i + 1));
       return;
@@ -63,14 +64,16 @@ export class LeaderWaitQueue {
 
   /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
   sweep(): void {
+    // The filter runs twice, because `rejectIfStaleRoute` completes further requests.
     const isPending = ({ pending }: QueuedRequest): boolean => !pending.releaseIfAbandoned();
     for (const { frame, pending } of this.#requests.filter(isPending))
       rejectIfStaleRoute(this.#context, frame, pending);
     this.#requests = this.#requests.filter(isPending);
   }
 
+  /** Fails all queued requests. None is in doubt (possibly applied), because none has reached a leader. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    for (const { pending } of this.#requests) pending.fail(makeError(false));
+    for (const { pending } of this.#requests) pending.fail(makeError(/* inDoubt */ false));
     this.#requests = [];
   }
 }

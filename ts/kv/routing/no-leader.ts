@@ -26,11 +26,14 @@ export function explainNoLeader(
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
+  // Treat each reachable voter as a granted vote, to test whether they form a quorum.
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
     const isMetaGroup = group === multiRaft.metaReplica.groupId;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
+    // The meta group stores the cluster's metadata. `system` is true once it holds nothing else, because the user keys
+    // have been split off into other shards.
     const recoveryCommand =
       multiRaft.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'

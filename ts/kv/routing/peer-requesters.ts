@@ -55,6 +55,7 @@ class PeerSink implements ResponseSink {
     const { network, multiRaft } = this.#context;
     const copy = copySlice(frame, 0, frame.length);
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId, deadlineMs: 0 }, copy);
+    // The last argument is called once the frame has been sent.
     network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#onCapacity : undefined);
     multiRaft.requestNetworkFlush();
   }

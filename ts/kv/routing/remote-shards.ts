@@ -19,7 +19,7 @@ export class RemoteShardRouter {
   readonly #sentHints = new WeakMap<Requester, Map<number, number>>();
 
   /**
-   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param budget - The node-wide limit on the number and bytes of requests that wait for a leader.
    * @param addressOf - Returns a node's client address, or an empty string if it is unknown.
    */
   constructor(context: KvContext, forwarder: Forwarder, budget: RequestBudget, addressOf: (node: number) => string) {
@@ -61,13 +61,16 @@ export class RemoteShardRouter {
     return true;
   }
 
-  /** Sends a leader hint, once per target, so that the client can connect to that node directly. */
+  /**
+   * Sends the client the address of `target` as a leader hint, so that it can connect to that node directly. The hint
+   * is not repeated until the target changes.
+   */
   #sendLeaderHint({ requester, group }: PendingRequest, target: number): void {
     const hints = this.#sentHints.get(requester) ?? new Map<number, number>();
     const address = this.#addressOf(target);
     if (hints.get(group) === target || address === '' || !requester.alive) return;
     this.#sentHints.set(requester, hints.set(group, target));
-    requester.reply(encodeLeader({ id: target, address }, '', group));
+    requester.reply(encodeLeader({ id: target, address }, /* endpoints */ '', group));
   }
 
   /**

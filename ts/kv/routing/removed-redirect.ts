@@ -17,6 +17,7 @@ export class RemovedNodeRedirect {
   currentTarget(now: number, members: readonly ReplicaId[], transferee: ReplicaId): ReplicaId {
     if (this.#startedAt === Number.NEGATIVE_INFINITY) this.#startedAt = now;
     const others = members.filter((id) => id !== transferee);
+    // The lengths are equal if the transferee is not among the members.
     const order = others.length === members.length ? others : [transferee, ...others];
     return order[Math.floor((now - this.#startedAt) / ROTATION_MS) % order.length] ?? 0;
   }

@@ -53,6 +53,8 @@ const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
 ]);
 
+/** A frame that is shorter than this has no complete request id. */
+const REQUEST_ID_END_OFFSET = 12;
 const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
@@ -75,14 +77,17 @@ export class Router {
     );
   }
 
-  /** Rejects all future requests with the error that `makeError` returns. */
+  /**
+   * Rejects all future requests with the error that `makeError` returns. Its argument `inDoubt` (the request may have
+   * been applied) is always false here.
+   */
   close(makeError: (inDoubt: boolean) => EraftError): void {
     this.#makeClosedError = makeError;
   }
 
   /** @throws EraftError if the router is closed. */
   assertOpen(): void {
-    if (this.#makeClosedError !== null) throw this.#makeClosedError(false);
+    if (this.#makeClosedError !== null) throw this.#makeClosedError(/* inDoubt */ false);
   }
 
   /**
@@ -106,7 +111,7 @@ export class Router {
       if (header.kind === FRAME.write && !isInternal && decodeBatchKind(frameBody(frame)) === 'txnStep')
         throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
-      const requestId = frame.length >= 12 ? readRequestId(frame) : 0;
+      const requestId = frame.length >= REQUEST_ID_END_OFFSET ? readRequestId(frame) : 0;
       requester.reply(encodeError(asEraftError(error), this.#deps.multiRaft.metaReplica.groupId, requestId));
       return;
     }
@@ -127,6 +132,7 @@ export class Router {
   handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
     const header = readFrameHeader(frame);
     const pending = this.#createPending(requester, header, deadlineMs);
+    // The peer expects this node to be the leader, so the request is normally rejected rather than forwarded again.
     pending.isLeaderOnly = true;
     this.#route(frame, header, pending);
   }
@@ -140,6 +146,7 @@ export class Router {
 
   /** Called when a replica's role or leader has changed. */
   onRoleChange(shard: Shard): void {
+    // Forwarding nodes will send their further scan pages to the new leader, so release the snapshots pinned for them.
     if (shard.replica.raft.role !== 'leader') this.#scans.readSnapshots.closeForwarded(shard.replica.groupId);
     this.releaseWaiting(shard);
   }
@@ -149,7 +156,9 @@ export class Router {
     this.#deps.remoteShards.retryWaiting((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 
-  /** Closes the read snapshots that are idle, or whose clients have disconnected. */
+  /**
+   * Closes the read snapshots (RocksDB snapshots pinned by scans) that are idle, or whose clients have disconnected.
+   */
   sweepReadSnapshots(): void {
     this.#scans.readSnapshots.sweep();
   }
@@ -182,6 +191,7 @@ export class Router {
     try {
       this.assertOpen();
       const { shards, multiRaft, context } = this.#deps;
+      // A route is stale if the shard has split since the sender chose it.
       if (rejectIfStaleRoute(context, frame, pending)) return;
       if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
       const metaGroup = multiRaft.metaReplica.groupId;
@@ -214,6 +224,7 @@ export class Router {
         this.#deps.handshakes.handle(frameBody(frame), pending);
         break;
       case FRAME.write:
+        // All writes pass through `transactions`, because their keys may be locked by a cross-shard transaction.
         this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.transactions.handleWrite(frame, pending));
         break;
       case FRAME.read:
@@ -231,6 +242,7 @@ export class Router {
       case FRAME.members:
         pending.isAdminChange = decodeMembersRequest(frameBody(frame)).type !== 'list';
         this.#leaderDispatcher.dispatch(frame, pending, shard, () => {
+          // False means that the handler started a leadership transfer, and the next leader must respond.
           if (!this.#deps.members.handle(frameBody(frame), pending)) shard.leaderWaitQueue.enqueue(frame, pending);
         });
         break;
@@ -238,6 +250,7 @@ export class Router {
         pending.reply(encodeShardMap(this.#deps.multiRaft.shardMap.map, pending.group, pending.requestId));
         break;
       case FRAME.placement:
+        // A 'shards' request only lists the shards.
         pending.isAdminChange = decodePlacementRequest(frameBody(frame)).type !== 'shards';
         this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
           this.#deps.placement.handle(frameBody(frame), pending),
@@ -257,7 +270,9 @@ export class Router {
   #onRead(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
     const body = frameBody(frame);
     const readSummary = decodeReadSummary(body);
+    // Registers the read to be retried later, in case it hits a transaction's lock.
     shard.transactions.retryIfBlocked(frame, pending);
+    // `tryHandleRead` has already taken the reads of every cross-shard snapshot that is still open.
     if (readSummary.isFromCrossShardSnapshot)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
@@ -269,8 +284,9 @@ export class Router {
   }
 
   /**
-   * Routes a cross-shard snapshot request. Only the probe step is forwarded to the shard's leader. A forwarded request
-   * appears to come from a peer, so forwarding other types would let a client run the steps that only nodes may run.
+   * Routes a request for a cross-shard snapshot, a point-in-time view of several shards. Only a probe, which checks
+   * that a shard is ready to take part, is forwarded to the leader. Some other types are reserved for nodes. Forwarding
+   * would let a client run them, because a forwarded request appears to come from a node.
    */
   #onCrossShardSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard | undefined): void {
     const request = decodeCrossShardSnapshotRequest(frameBody(frame));
@@ -312,7 +328,10 @@ export class Router {
     }
   }
 
-  /** Responds to a peer with this node's compaction result, and to a client with the results of all nodes. */
+  /**
+   * Responds to a peer (`isLeaderOnly`) with this node's compaction result, and to a client with the results of all
+   * nodes.
+   */
   #onCompact(frame: Uint8Array, pending: PendingRequest): void {
     const jobId = decodeCompactRequest(frameBody(frame));
     const { compactions } = this.#deps;
@@ -330,7 +349,7 @@ export class Router {
     return Math.max(1, (pending.deadline - this.#deps.context.clock.now()) / 2);
   }
 
-  /** Responds to a peer with this node's status, and to a client with the status of all nodes. */
+  /** Responds to a peer (`isLeaderOnly`) with this node's status, and to a client with the status of all nodes. */
   #onStatus(pending: PendingRequest): void {
     const { group, requestId } = pending;
     const respond = (status: unknown): void =>

@@ -30,6 +30,7 @@ export class LoadSplitCheck {
     this.#containsKey = containsKey;
     this.#periodStart = now;
     this.#operationsAtPeriodStart = meter.operations;
+    // Discards any sample that an earlier check has started.
     meter.finishSample();
   }
 
@@ -46,7 +47,8 @@ export class LoadSplitCheck {
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
     const currentSample = this.#meter.finishSample().flatMap((span) => {
-      // A transaction may include keys of other shards, so keep only the bounds that are in this shard.
+      // A transaction may include keys of other shards, so keep only the bounds that are in this shard. If only one
+      // remains, it serves as both.
       const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
       return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
     });
@@ -54,6 +56,7 @@ export class LoadSplitCheck {
     this.#operationsAtPeriodStart += count;
     this.#previousSample = isOverLimit ? currentSample : [];
     if (!isOverLimit) return null;
+    // Expect as many operations in the next period as in this one.
     this.#meter.startSample(count);
     return Math.min(previousSample.length, currentSample.length) < SAMPLE_MIN
       ? null
@@ -77,6 +80,7 @@ function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: reado
   const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;
   if (1 - fractionBelow - fractionAbove > CROSS_SHARD_FRACTION_MAX)
     return { reason: 'many transactions would span both halves. Give keys that change together a common prefix' };
+  // A key that is `MAX_DEVIATION` away from the median makes the two sides differ by twice that.
   if (Math.abs(fractionBelow - fractionAbove) > 2 * MAX_DEVIATION)
     return {
       reason:

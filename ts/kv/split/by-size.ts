@@ -6,8 +6,8 @@ import type { LoadMeter } from './load-meter.js';
 import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
 
 /**
- * The amount of data that may be in memtables, where RocksDB's size estimate does not see it. If the size limit is
- * smaller, the estimate never rules out a scan.
+ * The amount of data that may be in memtables, which RocksDB's size estimate does not include. A shard counts as small
+ * only if the estimate plus this slack is below the size limit.
  */
 const MEMTABLE_SLACK_BYTES = 64 * MiB;
 /** The scan proceeds in spans of this fraction of the size limit. The end of each span is a candidate split key. */
@@ -41,8 +41,8 @@ export class SizeSplitCheck {
   readonly #meter: LoadMeter;
   readonly #limit: number;
   /**
-   * The values at the last two checks, oldest first. A scan uses the older `written` as its baseline, because later
-   * writes may not be applied yet.
+   * The indicators at the last two calls of `checkEstimate`, oldest first. A scan may miss the writes between the two,
+   * which may not be applied yet. So the next scan's threshold counts from the older `written`.
    */
   #recentIndicators: readonly [SizeIndicators, SizeIndicators];
   /** A new scan is due when either indicator reaches its value here. */
@@ -71,8 +71,8 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Scans the shard on the read threads, with throttling. Returns null if the shard is within the limit, or if
-   * `isWanted` returns false.
+   * Scans the shard from its first key `start`, in the background and with throttling. Returns null if the shard is
+   * within the limit, or if `isWanted` returns false.
    */
   async measure(start: string, isWanted: () => boolean): Promise<SplitDecision | null> {
     const [{ written }, { estimate }] = this.#recentIndicators;
@@ -83,6 +83,7 @@ export class SizeSplitCheck {
       if (!isWanted()) return null;
       const span = await this.#measureSpan(first, spanBytes);
       if (span === null) break;
+      // A span that ran out of time before reaching `spanBytes` is merged into the next one.
       const shortSpan = (spans.at(-1)?.weight ?? spanBytes) < spanBytes ? spans.pop() : undefined;
       spans.push({ key: span.key, weight: span.weight + (shortSpan?.weight ?? 0) });
       bytes += span.weight;
@@ -97,16 +98,18 @@ export class SizeSplitCheck {
   }
 
   /**
-   * Scans about `bytes` bytes from `first`. Returns the last key and the exact size of that span, or null if no key is
-   * left.
+   * Scans about `bytes` bytes from `first`, or for a few milliseconds. Returns the last key and the exact size of that
+   * span, or null if no key is left.
    */
   #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
     const { multiRaft, stateMachine, clock } = this.#context;
     const startedAt = clock.now();
     return new Promise((resolve, reject) => {
+      // The tag is a request id: the storage engine's asynchronous response is passed to this callback.
       const tag = multiRaft.tags.register((status, buffer, start, end) => {
         if (status !== 0)
           return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
+        // The response is the size as a u32, followed by the last key.
         const result = Buffer.from(buffer.subarray(start, end));
         const span = end === start ? null : { weight: result.readUInt32LE(0), key: toLatin1(result.subarray(4)) };
         clock.after(Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX), () => resolve(span));

@@ -16,6 +16,7 @@ export interface KeySpan {
 /** Returns the keys of each operation in a request. */
 type OperationDecoder = (request: Uint8Array) => readonly (readonly Uint8Array[])[];
 
+/** The target number of operations in a sample. If the load rises, sampling stops at twice this number. */
 const SAMPLE_SIZE = 200;
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -30,6 +31,7 @@ export class LoadMeter {
   readonly #sample: KeySpan[] = [];
   /** The value of `operations` at which the next operation is sampled. */
   #nextSampleAt = NEVER;
+  /** The average number of operations between two sampled ones. */
   #sampleInterval = 0;
 
   constructor(random: Random) {
@@ -71,6 +73,7 @@ export class LoadMeter {
     }
   }
 
+  /** Adds a random operation of the request for each sampling point that the request has passed. */
   #addToSample(operations: ReturnType<OperationDecoder>): void {
     for (
       let drawn = 0;
@@ -93,13 +96,17 @@ function extremeKey(keys: readonly Uint8Array[], direction: number): string {
 const decodeReadOperations: OperationDecoder = (body) =>
   decodeReadKeys(body).map((key) => (key.length > 0 ? [key] : []));
 
+/** A scan counts as one operation, on the key at which it starts. */
 const decodeScanOperations: OperationDecoder = (body) => {
   const { first, end, reverse } = decodeScanRequest(body);
   const start = reverse && end.length > 0 ? end : first;
   return [[start.length > 0 ? start : SMALLEST_KEY]];
 };
 
-/** A command and its sub-commands, such as a transaction, count as one operation. `parts` is their number. */
+/**
+ * A command and its sub-commands, such as a transaction and its steps, count as one operation. A command's `parts`
+ * field is the number of sub-commands that follow it.
+ */
 const decodeWriteOperations: OperationDecoder = (frame) => {
   const operations: Uint8Array[][] = [];
   let subcommandsLeft = 0;

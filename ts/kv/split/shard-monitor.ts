@@ -16,7 +16,7 @@ import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import { SizeSplitCheck } from './by-size.js';
 import type { SplitDecision } from './split-key.js';
 
-/** After this many rejected split requests the shard is scanned again anyway, because it may have shrunk. */
+/** Every this many retries, the shard is scanned without asking the controller first, because it may have shrunk. */
 const REJECTIONS_PER_RESCAN = 100;
 
 /**
@@ -59,6 +59,7 @@ export class ShardSplitMonitor {
     const { isEstablishedLeader, isStopped, raft, groupId } = this.#shard.replica;
     const { size, load } = effectiveSplitLimits(multiRaft.membership.conf.splitLimits);
     const descriptor = multiRaft.shardMap.find(groupId);
+    // `system` means that the first split has left this group with only cluster metadata.
     const isUnchanged =
       descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
     return isUnchanged && isEstablishedLeader && !isStopped && raft.term === this.#term;
@@ -84,28 +85,32 @@ export class ShardSplitMonitor {
   }
 
   /**
-   * Measures the shard, and requests a split if it is too large. The scan may take minutes, so after a rejection this
-   * first checks whether the controller would allow a split now.
+   * Measures the shard, and requests a split if it is too large. The scan may take minutes, so a retry first checks
+   * whether the controller would allow a split now.
    */
   async scanSize(): Promise<void> {
     const limit = this.#limits.size;
     if (this.#sizeCheck === null || limit === null || !this.isValid) return;
     const exceededLimit = { by: 'size', limit } as const;
+    // Why the controller would reject a split. Empty if it would allow one, or was not asked.
     const reason =
       this.#lastSizeAttemptAt === null || ++this.#rejectionCount % REJECTIONS_PER_RESCAN === 0
         ? ''
-        : await this.#requestSplit(exceededLimit, '');
+        : await this.#requestSplit(exceededLimit, /* no key: check only */ '');
     this.#lastSizeAttemptAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry
+    // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }
 
+  /** The length of one load measurement, and the minimum time between attempts to split by size. */
   get #periodMs(): number {
     return this.#context.limits.splitAfterMs / LOAD_PERIODS;
   }
 
+  /** Requests the split if `decision` has a key, and updates `#blockedSplits`. Null means that no split is needed. */
   async #applyDecision(exceededLimit: ExceededLimit, decision: SplitDecision | null): Promise<void> {
     if (!this.isValid) return;
     const reason =
@@ -126,6 +131,7 @@ export class ShardSplitMonitor {
   async #requestSplit(exceededLimit: ExceededLimit, key: string): Promise<string> {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
+      // Resolves when the controller's response, a `configuration` frame, arrives.
       await requestBody(
         this.#context.submit,
         encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys }),

@@ -1,4 +1,4 @@
-/** A key, and the amount of data or load that lies between the previous key and this one. */
+/** A key, and the amount of data or load after the previous key, up to and including this one. */
 export interface WeightedKey {
   readonly key: string;
   readonly weight: number;
@@ -15,8 +15,9 @@ export const MAX_DEVIATION = 0.25;
  * Returns the shortest split key near the weighted median that has keys on both sides. Returns undefined if a single
  * key has too much of the weight.
  *
- * Split keys are visible to all users. The result is the common prefix of the keys near the median plus one byte, so it
- * reveals little about any key, and tends to fall between prefixes instead of inside one.
+ * The result is the common prefix of two adjacent keys plus one byte. A short key is preferred for two reasons. All
+ * users can see split keys, and a short one reveals little. It also tends to keep keys with a common prefix in the same
+ * shard.
  *
  * @param keys - Non-empty keys in ascending order.
  */

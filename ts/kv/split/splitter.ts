@@ -10,7 +10,10 @@ import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { ShardSplitMonitor } from './shard-monitor.js';
 
-/** How many times each shard is checked within `splitAfterMs`, the time for which it must be overloaded to be split. */
+/**
+ * How many times each shard is checked within `splitAfterMs`, which is how long a shard must be overloaded before it
+ * splits.
+ */
 const CHECKS_PER_SPLIT_DELAY = 30;
 const CHECKS_PER_TICK_MAX = 16;
 const BLOCKED_SPLITS_LISTED_MAX = 32;
@@ -25,6 +28,7 @@ export class AutoSplitter {
    * first one is being scanned.
    */
   readonly #sizeScanQueue = new Set<ShardSplitMonitor>();
+  /** The remainder of the current pass over the shards. */
   #uncheckedShards: Shard[] = [];
   #passStartedAt: number;
 
@@ -53,6 +57,7 @@ export class AutoSplitter {
 
   #checkShard(shard: Shard, now: number): void {
     const range = this.#context.stateMachine.keyRange(shard.replica.groupId);
+    // A `system` range holds cluster metadata instead of client keys, and is never split.
     if (range === null || range.system) return;
     const existing = this.#monitors.get(shard);
     const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, range);
@@ -60,6 +65,7 @@ export class AutoSplitter {
     if (!monitor.isValid) return;
     void this.#logFailure(monitor, monitor.checkLoad(now));
     if (!monitor.isSizeScanDue(now, range.bytes) || this.#sizeScanQueue.has(monitor)) return;
+    // If the queue was not empty, the running loop reaches the new monitor.
     if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
   }
 

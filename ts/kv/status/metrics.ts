@@ -93,13 +93,16 @@ export interface PeerMetrics {
   readonly droppedMessages: number;
   /** The malformed frames received from the peer. */
   readonly invalidFrames: number;
-  /** The connections with the peer that were refused. */
+  /** The connections with the peer whose handshake one of the two nodes rejected. */
   readonly refused: number;
 }
 
 /**
  * A point-in-time copy of a node's metrics. Fields are gauges unless they are documented as cumulative. The role, term,
  * leader, indexes and revision are those of the meta group, the Raft group to which all nodes belong.
+ *
+ * A command is one write operation. A batch is the commands, or the reads, in one request frame of a client. One log
+ * entry holds several batches.
  */
 export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 'disk'> {
   /** This node's role, such as `'leader'` or `'follower'`. */
@@ -114,13 +117,13 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly appliedIndex: number;
   /** The index of the last entry in this node's log. */
   readonly lastIndex: number;
-  /** The revision of the last applied write. */
+  /** The revision (write sequence number) of the last applied write. */
   readonly revision: number;
-  /** The number of shards that have an initialized replica on this node. */
+  /** The number of shards that have a replica on this node which has applied at least one entry. */
   readonly shardReplicas: number;
   /** The number of shards that this node leads. */
   readonly shardsLed: number;
-  /** The number of local replicas that have no known leader or lag behind it. */
+  /** The number of local replicas that have no known leader, or are still catching up with it. */
   readonly shardsBehind: number;
   /** The number of local shards that have no known leader. Zero until the store is first split. */
   readonly shardsLeaderless: number;
@@ -175,7 +178,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly txnStepsInFlight: number;
   /** The read batches that await a response. */
   readonly readsWaiting: number;
-  /** The watches and lock waiters on this node. A watch counts once for each of its shards. */
+  /** The open watches, and the clients that wait for a lock. A watch counts once for each shard that it covers. */
   readonly watchers: number;
   /** The request frames that wait for a leader to be known. */
   readonly framesWaitingForLeader: number;

@@ -24,6 +24,7 @@ export function listShards(shardMap: ShardMapCache): {
     bytes += estimateJsonBytes(start);
     if (bytes > LIST_BYTES_MAX) break;
     if (descriptor === undefined) continue;
+    // `origin` describes the split that created the shard.
     const { nodes, learners, leader, bytes: size, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
@@ -36,17 +37,19 @@ export function listShards(shardMap: ShardMapCache): {
 }
 
 export interface LocalShardCounts {
+  /** The shards whose local replica has applied at least one entry. */
   readonly shardReplicas: number;
   readonly shardsLed: number;
+  /** The local replicas that have no leader, are installing a snapshot, have no data yet, or exceed `APPLY_LAG_MAX`. */
   readonly shardsBehind: number;
 }
 
-/** A replica counts as lagging if it has more unapplied committed entries than this. */
+/** The number of committed but unapplied entries that a replica may have without counting as behind. */
 const APPLY_LAG_MAX = 100;
 
 /**
- * Counts the shards that this node holds, leads, and lags behind in. The meta group (group 1) counts as a held shard
- * only until the first split, after which it has no user keys.
+ * Counts the shards that this node holds, leads, and is behind in. The meta group (group 1) counts as a held shard only
+ * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
  */
 export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
   const metaGroup = multiRaft.metaReplica.groupId;

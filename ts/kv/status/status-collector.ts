@@ -44,6 +44,7 @@ export class StatusCollector {
     this.#sendToPeer = sendToPeer;
   }
 
+  /** Called when the node has stopped after a fatal error. */
   onFailed(): void {
     this.#failed = true;
   }
@@ -67,6 +68,7 @@ export class StatusCollector {
     const { logBytes, storeBytes, diskFull } = multiRaft.progress;
     const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
     const { statusNote } = multiRaft;
+    // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
       id: nodeId,
@@ -92,6 +94,7 @@ export class StatusCollector {
         : countLocalShards(multiRaft, stateMachine)),
       directoryId: multiRaft.membership.directoryId,
       version,
+      // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
       ...problem,
       ...mergeTlsStatus(this.#options.certificates),
@@ -102,8 +105,8 @@ export class StatusCollector {
   }
 
   /**
-   * Returns the local status plus health measurements and blocked splits and transactions, as it appears in the cluster
-   * status.
+   * Returns the local status as it appears in the cluster status. It adds health measurements (`vitals`), the shards
+   * that cannot be split, and the cross-shard transactions that are stuck.
    */
   detailedStatus(): NodeStatus {
     const vitals = this.#isStorageClosed ? undefined : this.#options.vitals?.read();
@@ -117,8 +120,8 @@ export class StatusCollector {
   }
 
   /**
-   * Returns the cluster status. Concurrent callers share one collection, unless it could finish after the caller's
-   * timeout.
+   * Returns the cluster status. A caller shares the collection that is in progress, unless that collection's deadline
+   * is later than the caller's.
    */
   clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
     const deadline = this.#options.clock.now() + timeoutMs;
@@ -145,6 +148,7 @@ export class StatusCollector {
     const nodes = await this.nodeStatuses(timeoutMs);
     const { leader } = multiRaft.metaReplica.raft;
     const { clusterId, conf } = multiRaft.membership;
+    // After the first split, the meta group holds only system keys (cluster metadata).
     const isSplit = multiRaft.shardMap.find(multiRaft.metaReplica.groupId)?.system === true;
     const shards = isSplit ? listShards(multiRaft.shardMap) : {};
     const { learners } = confStateOf(conf);
@@ -179,6 +183,7 @@ export class StatusCollector {
             : {
                 match: peerProgress.match,
                 replicationState: peerProgress.state,
+                // True if the peer lags so far that the leader no longer keeps log entries for it.
                 beyondRetention: peerProgress.beyondRetention,
               }),
         };
@@ -186,9 +191,9 @@ export class StatusCollector {
   }
 
   /**
-   * Fetches a peer's status, and estimates its clock skew. The peer read its clock at some time between the request and
-   * the response. Only the amount by which its reading lies outside that interval counts as skew, so network delay
-   * causes no false alarm.
+   * Fetches a peer's status, and estimates its clock skew. The peer read its wall clock (`vitals.timeMs`) at some time
+   * between the request and the response. Only the amount by which its reading lies outside that interval counts as
+   * skew, so network delay causes no false alarm.
    */
   async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
     const { vitals } = this.#options;
@@ -210,7 +215,7 @@ export class StatusCollector {
       const reply = (frame: Uint8Array): void =>
         resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
       const isSent = this.#sendToPeer(
-        encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, 0, 0, EMPTY_BYTES),
+        encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
         { alive: true, reply },
         id,
         timeoutMs,
@@ -220,6 +225,7 @@ export class StatusCollector {
   }
 }
 
+/** Reports a network error as `unreachable`, and a handshake that either node rejected as `refused`. */
 function peerErrorFields({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
   return source === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
 }

@@ -23,8 +23,10 @@ export interface NodeStatus {
   readonly appliedIndex: number;
   readonly lastIndex: number;
   readonly firstIndex: number;
+  /** The write sequence number of the last applied write. */
   readonly revision: number;
   readonly logBytes: number;
+  /** The size of the key-value data on disk. */
   readonly storeBytes: number;
   readonly snapshotBytes: number;
   /** The last log index in the node's latest complete snapshot. Zero if it has none. */
@@ -32,12 +34,12 @@ export interface NodeStatus {
   /** True while a snapshot is being installed. Until that finishes, the node serves reads from its previous state. */
   readonly installing: boolean;
   readonly diskFull: boolean;
-  /** The number of shards that have an initialized replica on the node. */
+  /** The number of shards that have a replica on the node which has applied at least one entry. */
   readonly shardReplicas: number;
   readonly shardsLed: number;
-  /** The number of the node's replicas that have no known leader or lag behind it. */
+  /** The number of the node's replicas that have no known leader, or are still catching up with it. */
   readonly shardsBehind: number;
-  /** The shards that the node leads and that exceed a split limit but cannot be split. */
+  /** The shards that the node leads and that exceed the size or load limit, but cannot be split. */
   readonly blockedSplits?: readonly BlockedSplit[];
   /**
    * The shards that the node leads and whose keys a cross-shard transaction has kept locked for seconds. `coordinator`
@@ -65,18 +67,21 @@ export interface NodeStatus {
 }
 
 export interface ClusterStatus {
-  /** Empty until the cluster has formed. */
+  /** Empty until the cluster has been bootstrapped. */
   readonly clusterId: string;
   readonly leader: ReplicaId | null;
   /** The node that collected this status. */
   readonly answeredBy?: ReplicaId;
+  /** The feature level (the cluster version, in etcd's terms) that is in use. */
   readonly featureLevel: number;
   readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote. */
   readonly learners?: readonly ReplicaId[];
   /** Present only after the store has first been split into shards. */
   readonly shards?: readonly ShardStatus[];
+  /** The total number of shards. `shards` may be truncated. */
   readonly shardCount?: number;
+  /** The size and the load above which a shard splits automatically. */
   readonly splitLimits?: SplitLimits;
 }
 

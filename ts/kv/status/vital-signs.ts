@@ -39,6 +39,7 @@ export class VitalSigns {
     this.#startedAt = deps.clock.now();
   }
 
+  /** The wall clock, as Unix time. */
   get timeMs(): number {
     return Date.now();
   }
@@ -59,11 +60,14 @@ export class VitalSigns {
       uptimeMs: Math.round(sample.at - this.#startedAt),
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
+      // A histogram of the write latency, from proposal to response.
       writeSeconds: { bounds, counts },
       syncMs: Math.round((syncMicros - baseline.syncMicros) / Math.max(1, syncs)) / 1000,
       syncs,
       syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
+      // Counted in the meta group, the Raft group to which all nodes belong.
       elections: sample.term - oldestSample.term,
+      // Whether a snapshot is being received: the status note reports its progress if there is no problem to report.
       receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
       lags: this.#followerLags(),
       ...this.resourceUsage(),

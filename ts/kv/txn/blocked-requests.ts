@@ -24,6 +24,7 @@ interface BlockedRequest {
   readonly lockRequest: LockRequest;
   readonly session: number;
   readonly blockedAt: number;
+  /** The withheld response, which is sent if the wait is too long. */
   readonly rejection: Uint8Array;
 }
 
@@ -44,7 +45,10 @@ export class BlockedRequests {
     return this.#blocked.size === 0;
   }
 
-  /** Called before a request is served. Keeps a copy of the frame, so that it can be retried if it hits a lock. */
+  /**
+   * Called before a request is served. Intercepts its response: if that is a rejection because of a lock, it is
+   * withheld, and the request is retried from a copy of `frame`.
+   */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
     if (pending.interceptReply !== null) return; // this is already the retry
     const copy = copySlice(frame, 0, frame.length);
@@ -60,6 +64,7 @@ export class BlockedRequests {
     );
   }
 
+  /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
     const { context, lockQueue, lockWaitBudget, replica } = this.#deps;
     if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
@@ -70,8 +75,10 @@ export class BlockedRequests {
       blockedAt: context.clock.now(),
       rejection: copySlice(rejection, 0, rejection.length),
     });
+    // The rejected attempt had no effect, so a timeout may report the request as not applied.
     pending.dispatchState = 'queued';
     pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
+    // The next response ends the wait. Returning false lets it through to the client.
     pending.interceptReply = () => {
       this.#remove(pending);
       return false;
@@ -97,7 +104,9 @@ export class BlockedRequests {
   /** Gives up on the requests that have waited for `WAIT_MS_MAX`, and sends them their original rejection. */
   sweep(now: number): void {
     for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
+      // The map is in arrival order, so the remaining requests are younger.
       if (now - blockedAt < WAIT_MS_MAX) return;
+      // A request without blockers is already being retried, and receives that response instead.
       if (lockRequest.blockers.size > 0) pending.reply(rejection);
       this.#remove(pending);
     }
@@ -113,15 +122,17 @@ function sessionOf(frame: Uint8Array): number {
 function lockRequestOf(frame: Uint8Array): LockRequest {
   const body = frameBody(frame);
   const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];
-  if (frame[0] === FRAME.read) return new LockRequest(false, decodeReadKeys(body).map(toLatin1).sort());
+  if (frame[0] === FRAME.read)
+    return new LockRequest(/* isExclusive */ false, decodeReadKeys(body).map(toLatin1).sort());
   if (frame[0] === FRAME.scan) {
     const { first, end } = decodeScanRequest(body);
-    return new LockRequest(false, [], [rangeOf(first, end)]);
+    return new LockRequest(/* isExclusive */ false, [], [rangeOf(first, end)]);
   }
   const commands = decodeCommands(body);
+  // The `value` of a `deleteRange` command is the end of its range.
   const ranges = commands.filter(({ kind }) => kind === COMMAND.deleteRange);
   return new LockRequest(
-    false,
+    /* isExclusive */ false,
     commands.map(({ key }) => toLatin1(key)).sort(),
     ranges.map(({ key, value }) => rangeOf(key, value)),
   );

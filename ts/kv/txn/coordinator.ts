@@ -1,5 +1,7 @@
 // The coordinator's side of cross-shard transactions (see transactions.ts for the steps). The coordinator is the shard
-// that executes a transaction in its own log, after it has locked and imported the keys from the other shards.
+// that executes a transaction in its own log, after it has locked the keys in the other shards (the participants) and
+// imported their values. It records each lock until the lock is resolved: the participant has applied the transaction's
+// writes and unlocked the keys.
 //
 // Transactions arrive in batches, each of which is one client write frame. Batches queue up while the keys of earlier
 // batches are being locked, and then share one lock attempt.
@@ -20,11 +22,15 @@ import { abortLock, decideStep, resolveAfterDecide, type TxnLock } from './resol
 import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutMs, type TxnStep } from './steps.js';
 
 /**
- * How long new batches wait for the current attempt. After that, a slow attempt delays only the sessions that are part
- * of it.
+ * How long new batches wait for the current attempt. After that a second attempt starts, and only clients with a batch
+ * in the slow attempt keep waiting.
  */
 const BATCHING_MS_MAX = 50;
+/** The maximum backoff of a batch whose keys could not be locked. */
 const RETRY_MS_MAX = 50;
+const QUEUE_POLL_MS = 2;
+/** An attempt takes no further batches once their frames total this size. */
+const ATTEMPT_BYTES_MAX = LIMITS.batchBytesMax / 8;
 
 interface CrossShardBatch {
   readonly frame: Uint8Array;
@@ -56,8 +62,8 @@ export class Coordinator {
    */
   readonly #resolvedLocks = new Set<string>();
   /**
-   * The number of locks that are being decided and resolved. It is counted here because, with a slow disk, the store
-   * may not show them for a long time.
+   * The number of locks whose decide step has been proposed, and that are not resolved yet. With a slow disk the state
+   * machine may list them only much later, so `isIdle` needs this count.
    */
   #resolvingCount = 0;
 
@@ -71,6 +77,7 @@ export class Coordinator {
 
   /** Queues a cross-shard batch. `frame` is valid only during the call. */
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
+    // Zero means that `admit` has rejected the request.
     if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) === 0) return;
     const { session } = decodeBatchSummary(frameBody(frame));
     pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
@@ -97,6 +104,7 @@ export class Coordinator {
     this.#resolvedLocks.add(name);
   }
 
+  /** Proposes the forget steps, which delete this shard's records of the resolved locks. */
   forgetResolved(): void {
     if (canPropose(this.#deps.replica))
       for (const name of this.#resolvedLocks) this.#proposeStep({ kind: COMMAND.forget, value: fromLatin1(name) });
@@ -123,7 +131,7 @@ export class Coordinator {
 
   #scheduleProcessing(): void {
     if (this.#queue.length === 0 || this.#timer !== undefined) return;
-    this.#timer = this.#deps.context.clock.after(2, () => {
+    this.#timer = this.#deps.context.clock.after(QUEUE_POLL_MS, () => {
       this.#timer = undefined;
       this.#processQueue();
     });
@@ -136,7 +144,7 @@ export class Coordinator {
     let bytes = 0;
     this.#queue = this.#queue.filter((batch) => {
       if (batch.pending.releaseIfAbandoned()) return false;
-      const fits = bytes < LIMITS.batchBytesMax / 8 && batch.blockingShard === (batches[0] ?? batch).blockingShard;
+      const fits = bytes < ATTEMPT_BYTES_MAX && batch.blockingShard === (batches[0] ?? batch).blockingShard;
       if (!fits || batch.nextAttemptAt > now || (batch.session !== 0 && busySessions.has(batch.session))) {
         busySessions.add(batch.session);
         return true;
@@ -165,6 +173,7 @@ export class Coordinator {
         this.#commit(batches, locks);
         finishAttempt();
       },
+      // `group` is the shard whose keys could not be locked.
       onFailed: (group) => {
         this.#requeue(batches, group);
         finishAttempt();
@@ -184,14 +193,19 @@ export class Coordinator {
     const { context, replica } = this.#deps;
     this.forgetResolved();
     for (const lock of locks) {
+      // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
+      // higher revision than the participant has reached.
       replica.raiseRevision(lock.revision);
+      // `number` names the only term in which the import is valid.
       this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
         // The import was not applied, for example because the disk is full. The decide step would fail too, so release
         // the lock now.
         if (result === 'refused') abortLock(context, lock);
       });
     }
-    for (const batch of batches) this.#proposeBatch(batch, () => this.#requeue([batch], replica.groupId, true));
+    // A batch is blocked if another transaction has locked one of its keys in this shard.
+    for (const batch of batches)
+      this.#proposeBatch(batch, () => this.#requeue([batch], replica.groupId, /* delayAll */ true));
     for (const lock of locks) {
       this.#resolvingCount++;
       this.#proposeStep(decideStep(lock), (result) =>
@@ -229,7 +243,8 @@ export class Coordinator {
 
   /**
    * Fails a batch that could not lock its keys. The batch is still proposed, because it may be a retry of a batch that
-   * was applied, and then the state machine returns the earlier result.
+   * was applied, and then the state machine returns the earlier result. Otherwise the state machine rejects it as
+   * blocked.
    */
   #giveUp(batch: CrossShardBatch, shard: number): void {
     const { context, replica, writes } = this.#deps;
@@ -243,6 +258,7 @@ export class Coordinator {
       );
   }
 
+  /** Proposes a batch. If the state machine rejects it as blocked, calls `onBlocked` instead of responding. */
   #proposeBatch({ frame, pending }: CrossShardBatch, onBlocked: () => void): void {
     if (pending.releaseIfAbandoned()) return;
     pending.timeoutReason = null;
@@ -262,8 +278,8 @@ export class Coordinator {
       stepRequester(onResult),
       FRAME.write,
       replica.groupId,
-      0,
-      Number.POSITIVE_INFINITY,
+      /* requestId */ 0,
+      /* deadline */ Number.POSITIVE_INFINITY,
     );
     pending.isTxnStep = true;
     writes.propose(encodeStep(replica.groupId, step), pending);

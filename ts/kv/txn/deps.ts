@@ -10,11 +10,13 @@ export interface TxnDeps {
   readonly replica: Replica<PendingRequest>;
   readonly writes: WritePipeline;
   readonly lockQueue: LockQueue;
-  /** The node-wide budget for requests that wait for locks. */
+  /** The node-wide limit on the number and total size of the requests that wait for locks. */
   readonly lockWaitBudget: RequestBudget;
 }
 
-/** Returns whether the replica leads in `term` and may append to its log. */
+/**
+ * Returns whether the replica leads in `term` and is not transferring its leadership, so that it may append to its log.
+ */
 export function canPropose({ raft, isStopped }: Replica<PendingRequest>, term = raft.term): boolean {
   return raft.role === 'leader' && raft.term === term && raft.transferee === 0 && !isStopped;
 }

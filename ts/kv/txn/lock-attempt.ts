@@ -6,7 +6,8 @@
 // the conflicting participant, and then try-locks the remainder again. A coordinator blocks only while it holds lower
 // keys, so the waits-for graph has no cycle.
 //
-// SAFETY: a participant aborts an old lock by sending a decide step to the coordinator. Such a lock is never imported.
+// SAFETY: a participant whose lock has been held for too long asks the coordinator for the outcome, with a decide step.
+// If the lock has not been imported, that step aborts it, so it must not be imported afterwards.
 // Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
 // Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began. A
 //          decide step from an earlier term was proposed before the lock existed. A decide step in this term goes
@@ -22,8 +23,8 @@ import { abortLock, type TxnLock } from './resolve.js';
 import { readKeySetChunk, type StepOutput, sendStep, stepTimeoutMs } from './steps.js';
 
 /**
- * Above this size, further keys are locked without returning their values. Commands that need those values are not
- * executed.
+ * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
+ * values are not executed.
  */
 const READ_SET_BYTES_MAX = 32 * MiB;
 
@@ -53,6 +54,7 @@ export class LockAttempt {
   readonly #listener: LockAttemptListener;
   readonly #term: number;
   readonly #shards: ShardKeys[] = [];
+  /** The names passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
   readonly #abortedLocks = new Set<string>();
   #readSetBytes = 0;
   #timer: Timer | undefined;
@@ -82,6 +84,7 @@ export class LockAttempt {
 
   #lockRemaining(): void {
     const remaining = this.#shards.filter(({ isLocked }) => !isLocked);
+    // With at most one remote shard left, there is nothing to run in parallel.
     if (remaining.filter(({ group }) => group !== this.#deps.replica.groupId).length > 1)
       this.#tryLockInParallel(remaining);
     else this.#lockNextBlocking();
@@ -96,6 +99,7 @@ export class LockAttempt {
     return !this.#shards.some(({ locks }) => locks.some((lock) => lock.name === name));
   }
 
+  /** Ends the attempt and releases its locks. `group` is the shard whose keys could not be locked. */
   fail(group: number): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
@@ -127,11 +131,13 @@ export class LockAttempt {
       this.#lockShard(next, PREPARE_MODE.wait, () => (next.isLocked ? this.#lockRemaining() : this.fail(next.group)));
     else {
       this.#isFinished = true;
+      // The listener takes over the participants' locks, so only the coordinator's own keys are released here.
       this.#listener.onLocked(this.#shards.flatMap(({ locks }) => locks.splice(0)));
       this.#releaseLocks(this.#shards);
     }
   }
 
+  /** Calls `onDone` on success or failure, which `shardKeys.isLocked` tells apart. `lockMode` is a `PREPARE_MODE`. */
   #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
     if (shardKeys.group === this.#deps.replica.groupId) this.#lockLocalKeys(shardKeys, lockMode, onDone);
     else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
@@ -139,7 +145,7 @@ export class LockAttempt {
 
   #lockLocalKeys(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
     const { lockQueue, context } = this.#deps;
-    shardKeys.lockRequest = new LockRequest(true, shardKeys.keys);
+    shardKeys.lockRequest = new LockRequest(/* isExclusive */ true, shardKeys.keys);
     shardKeys.isLocked = lockQueue.enqueue(shardKeys.lockRequest);
     if (shardKeys.isLocked || lockMode === PREPARE_MODE.tryLock) {
       onDone();
@@ -154,8 +160,8 @@ export class LockAttempt {
   }
 
   /**
-   * Sends a prepare step to a participant. The participant may lock only a prefix of `keys`, in which case further
-   * steps lock the remainder.
+   * Sends a prepare step to a participant. One step may cover only the first `readSet.count` of `keys`, in which case
+   * further steps lock the remainder.
    */
   #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], lockMode: number, onDone: () => void): void {
     const { context, replica: coordinator } = this.#deps;

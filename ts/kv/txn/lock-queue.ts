@@ -19,6 +19,7 @@ export class LockRequest {
   readonly dependents = new Set<LockRequest>();
   /** The requests that this one waits for. */
   readonly blockers = new Set<LockRequest>();
+  /** Called when the last blocker is removed. */
   onGranted: () => void = () => undefined;
 
   constructor(isExclusive: boolean, keys: readonly string[], ranges: readonly KeyRange[] = []) {

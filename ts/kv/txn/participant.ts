@@ -1,6 +1,6 @@
 // The participant's side of cross-shard transactions (see transactions.ts for the steps). A participant is a shard that
 // has some keys of a transaction which another shard, the coordinator, executes. It grants locks in queue order, and
-// later applies the transaction's writes and releases the locks.
+// later applies the transaction's writes and releases the locks. Each step is an internal write request.
 import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -10,7 +10,7 @@ import { canPropose, type TxnDeps } from './deps.js';
 import { LockRequest } from './lock-queue.js';
 import { readKeySetChunk, readStepResult } from './steps.js';
 
-/** While a pause lasts, no new locks are granted. Cross-shard snapshots use this. */
+/** While a pause lasts, no new locks are granted. Used while a consistent snapshot of several shards is taken. */
 export interface LockingPause {
   end(): void;
 }
@@ -18,12 +18,19 @@ export interface LockingPause {
 export class Participant {
   readonly #deps: TxnDeps;
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
-  /** The granted locks by name. `index` is a log index at which the state machine is known to have the lock. */
+  /**
+   * The granted locks by name. Once the log is applied up to `index`, the state machine lists the lock unless it has
+   * been released.
+   */
   readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
   /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
   readonly #pauses = new Map<LockingPause, (() => void) | null>();
-  /** The most recent prepare step, until it is in a log entry. `#lastPrepareIndex` is then the index of that entry. */
+  /**
+   * The most recent prepare step, while it waits in the write pipeline for the next log entry. Null once it is in the
+   * log.
+   */
   #unproposedPrepare: PendingRequest | null = null;
+  /** An index at or after the log entry of the most recent prepare step. */
   #lastPrepareIndex = 0;
 
   constructor(deps: TxnDeps) {
@@ -38,18 +45,20 @@ export class Participant {
     return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
   }
 
-  /** Handles a prepare step, which locks keys and returns their values. `flags` is a `PREPARE_MODE`. */
+  /** Handles a prepare step, which locks keys and returns their values (the read set). `flags` is a `PREPARE_MODE`. */
   prepare(frame: Uint8Array, pending: PendingRequest, { flags, value }: DecodedCommand): void {
     const { lockQueue, replica } = this.#deps;
-    const lockRequest = new LockRequest(true, decodeLockRequests(value));
+    const lockRequest = new LockRequest(/* isExclusive */ true, decodeLockRequests(value));
     this.#pendingPrepares.set(pending, lockRequest);
     pending.interceptReply = (response) => {
+      // Observes the response, and returns false so that it is still sent.
       const readSet = readKeySetChunk(readStepResult(response));
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
         this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
       else lockQueue.remove(lockRequest);
       return false;
     };
+    // A continuation adds keys to a lock that was already granted, so it does not wait in the queue.
     if (lockQueue.enqueue(lockRequest) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
     else if (flags === PREPARE_MODE.tryLock) rejectLockConflict(pending);
     else {
@@ -65,12 +74,13 @@ export class Participant {
   }
 
   /**
-   * Handles a resolve step, which applies one chunk of a transaction's writes. `number` is the coordinator's revision.
-   * `count` is the number of chunks that follow, so the lock is released when it is zero.
+   * Handles a resolve step, which applies one chunk of a transaction's writes. `number` is the revision (write sequence
+   * number) that the coordinator has reached, and this shard's revisions continue above it.
    */
   resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
     pending.interceptReply = (response) => {
+      // `count` is the number of chunks that follow. A string result means that the step failed.
       if (count === 0 && typeof readStepResult(response) !== 'string') this.#releaseLock(name);
       return false;
     };
@@ -84,7 +94,10 @@ export class Participant {
     if (lock !== undefined) this.#deps.lockQueue.remove(lock.lockRequest);
   }
 
-  /** Called when `waiters` are in the log at or before `index`, or will never be proposed. */
+  /**
+   * Called when `requests` have left the write pipeline: they are in the log at or before `index`, or will never be
+   * proposed.
+   */
   onProposed(index: number, waiters: readonly PendingRequest[]): void {
     if (this.#unproposedPrepare === null || !waiters.includes(this.#unproposedPrepare)) return;
     this.#unproposedPrepare = null;
@@ -120,11 +133,13 @@ export class Participant {
     return pause;
   }
 
+  /** Notifies the waiting pauses if no key is locked. Otherwise speeds up the apply of the committed entries. */
   onApplied(): void {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
     const { context, replica } = this.#deps;
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     if (
+      // The list also has the locks that this shard, as a coordinator, holds in other shards. Those do not count.
       this.#arePreparesApplied &&
       context.stateMachine.transactionLocks(replica.groupId).every(({ coordinator }) => coordinator === replica.groupId)
     ) {

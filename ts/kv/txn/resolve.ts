@@ -2,11 +2,11 @@
 // write set, in chunks from its coordinator shard. Resolve steps deliver them to the shards that now have the locked
 // keys, which apply them and unlock. Any node may do this, at any time and more than once.
 //
-// SAFETY: a coordinator deletes its record of a lock only after all its keys are resolved.
-// Claim:   `onDone(true)` means that every group with a key between `firstKey` and `lastKey` has committed every chunk.
-// Why:     a group accepts a resolve step only if it has the key that the step names, and it returns the end of its
-//          range as of that log entry. The next resolve step names that end key. A later split carries the changes into
-//          the child, and an earlier split is found by following the end keys.
+// SAFETY: a coordinator deletes its record of a lock only after all the lock's keys are resolved.
+// Claim:   `onDone(true)` means that every shard with a key between `firstKey` and `lastKey` has committed every chunk.
+// Why:     a shard accepts a resolve step only if it has the key that the step names. It returns the end of its range
+//          as of that log entry, and the next resolve step names that end key. So if the shard split before the step,
+//          the next step reaches the new shard. If it splits after the step, the new shard inherits the applied writes.
 // Tested:  test/scenarios/shards/transactions.test.ts
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
@@ -18,6 +18,7 @@ import { readKeySetChunk, type StepOutput, type StepResult, sendStep, type TxnSt
 export interface TxnLock {
   /** The lock's unique id, as a Latin-1 string. */
   readonly name: string;
+  /** The id of the shard that executes the transaction. */
   readonly coordinator: number;
   /** The smallest locked key. `lastKey` is the largest. */
   readonly firstKey: string;
@@ -57,7 +58,8 @@ export function resolveAfterDecide(
 }
 
 /**
- * Releases a lock without writes. Only valid if the coordinator has not imported the lock into its log, and never will.
+ * Releases a lock without writes. Only valid if the coordinator has not imported the lock (written the locked keys'
+ * values into its log), and never will.
  */
 export function abortLock(context: KvContext, lock: TxnLock): void {
   deliverWriteSet(context, lock, { revision: 0, bytes: emptyWriteSet(lock.name) }, () => undefined);
@@ -70,11 +72,13 @@ function deliverWriteSet(
   onDone: ResolveCallback,
 ): void {
   const participant = context.multiRaft.shardMap.shardOf(firstKey);
+  // `number` carries the coordinator's revision (write sequence number), above which the shard's revisions continue.
   const step = { kind: COMMAND.resolve, key: firstKey, value: writeSet.bytes, number: writeSet.revision };
   if (participant === undefined) onDone(false);
   else
     sendStep(context, participant.group, step, (result) => {
       if (typeof result === 'string') return onDone(false);
+      // The end of the shard's key range. Empty means unbounded.
       const end = toLatin1(result.bytes);
       if (end === '' || end > lastKey) onDone(true);
       else deliverWriteSet(context, { firstKey: end, lastKey }, writeSet, onDone);

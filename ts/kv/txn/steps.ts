@@ -16,11 +16,14 @@ export interface TxnStep {
   readonly flags?: number;
   readonly key?: string;
   readonly value: Uint8Array;
+  /** The numeric argument, such as the coordinator's shard id (prepare) or a chunk index (decide). */
   readonly number?: number;
 }
 
 export interface StepOutput {
+  /** The revision (write sequence number) of the shard that ran the step. */
   readonly revision: number;
+  /** A read set (prepare), a write set (decide), or the end of the shard's key range (resolve). */
   readonly bytes: Uint8Array;
 }
 
@@ -44,10 +47,11 @@ export function sendStep(
   onResult: (result: StepResult) => void,
 ): void {
   const frame = encodeStep(group, step);
-  stampRequest(frame, FRAME.write, 0, stepTimeoutMs(context), group);
+  stampRequest(frame, FRAME.write, /* requestId */ 0, stepTimeoutMs(context), group);
   context.submit(frame, stepRequester(onResult));
 }
 
+/** Returns a requester that passes the step's result to `onResult`. Leader hints are not responses, and are ignored. */
 export function stepRequester(onResult: (result: StepResult) => void): Requester {
   return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(readStepResult(frame))) };
 }
@@ -59,6 +63,7 @@ export function readStepResult(frame: Uint8Array): StepResult {
     const reader = new ResultReader(frameBody(frame));
     if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)
       return 'refused';
+    // If the output did not fit in the response, the caller cannot continue, and treats the step like a lost response.
     return reader.isValueOmitted ? 'unknown' : { revision: reader.revision, bytes: reader.copyValue() };
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends

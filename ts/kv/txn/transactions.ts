@@ -36,6 +36,7 @@ import { LockQueue } from './lock-queue.js';
 import { type LockingPause, Participant, rejectLockConflict } from './participant.js';
 import { resolveLock, type TxnLock } from './resolve.js';
 
+/** The interval between checks for old locks. */
 const SWEEP_MS = 100;
 /** A lock older than this may be orphaned, so both its coordinator and its participant try to resolve it. */
 const ORPHAN_AGE_MS = 400;
@@ -101,6 +102,7 @@ export class Transactions {
     else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind !== COMMAND.decide)
       throw malformed('a transaction step that only the coordinator itself may propose');
+    // A decide step from outside aborts a lock that is not imported yet, so the coordinator must agree to it.
     else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
     else rejectLockConflict(pending);
   }
@@ -110,6 +112,7 @@ export class Transactions {
    * recent transactions.
    */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    // The sweep timer runs exactly while transactions are recent.
     if (this.#sweepTimer !== null) this.#blockedRequests.retryIfBlocked(frame, pending);
   }
 
@@ -122,6 +125,7 @@ export class Transactions {
     return this.#participant.pauseLocking(onDrained);
   }
 
+  /** Called when the requests in `waiters` are in the log at or before `index`, or will never be proposed. */
   onProposed(index: number, waiters: readonly PendingRequest[]): void {
     this.#participant.onProposed(index, waiters);
   }
@@ -133,7 +137,7 @@ export class Transactions {
     this.#participant.onApplied();
     if (this.#recoveredTerm === raft.term) return;
     this.#recoveredTerm = raft.term;
-    this.#sweep(0);
+    this.#sweep(/* graceMs */ 0);
   }
 
   /** Called on loss of leadership. */
@@ -143,6 +147,7 @@ export class Transactions {
     this.#openLocks.clear();
     this.#coordinator.stop();
     this.#participant.stop();
+    // At an infinitely late time, all waits have timed out.
     this.#blockedRequests.sweep(Number.POSITIVE_INFINITY);
   }
 
@@ -190,8 +195,10 @@ export class Transactions {
     if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
     tracked.resolveAt = Number.POSITIVE_INFINITY;
     resolveLock(context, lock, (isResolved) => {
+      // A resolved lock stays listed until its removal is applied, so wait before resolving it again.
       tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
-      if (isResolved && isCoordinator) this.#coordinator.onResolved(lock); // a participant knows only that its own keys are resolved
+      // only the coordinator resolves the keys of all shards, so only it may forget the lock
+      if (isResolved && isCoordinator) this.#coordinator.onResolved(lock);
     });
   }
 }

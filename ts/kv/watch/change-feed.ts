@@ -19,23 +19,27 @@ import { type Watcher, WatcherSet } from './watchers.js';
  * the recording enabled.
  */
 const RETENTION_RENEW_MS = LIMITS.changeLogRetentionMs / 10;
-/** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
+/** Watchers are swept (see `#sweep`) this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
 const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
 /**
- * A watcher that has advanced this far without a match is sent its new position. The change log would soon be trimmed
- * past the position that the client knows, and the client could then not resume on another replica.
+ * A watcher that has advanced this far without a match is sent its new position. Otherwise the change log would soon be
+ * trimmed past the last position that the client knows, and the client could not resume on another replica.
  */
 const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
 /** Watchers within this distance of the most advanced watcher are scanned together with it. */
 const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
  * While watchers are waiting, committed entries are applied immediately, followed by a cooldown. The cooldown lasts 1
- * ms, plus 1 ms for each multiple of this many bytes of recent changes.
+ * ms, plus 1 ms for each multiple of this many bytes of changes since the previous cooldown began.
  */
 const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
 
 const UNBOUNDED = new Uint8Array(0);
+/**
+ * Matches every key and, with all bits of `kinds` set, every kind of change. An empty `cluster` skips the cluster id
+ * check.
+ */
 const ALL_CHANGES_REQUEST = {
   cluster: '',
   first: UNBOUNDED,
@@ -59,8 +63,9 @@ export class ChangeFeed {
   readonly #readExecutor: ReadExecutor;
   readonly #budget: RequestBudget;
   readonly #watchers = new WatcherSet();
-  /** The end of the change log at the last scan, and the applied index when that scan started (-1 before the first). */
+  /** The end of the change log at the last scan. */
   #endPosition = 0;
+  /** The applied index when the last scan started, or -1 before the first scan. */
   #scannedAppliedIndex = -1;
   #isScanning = false;
   #scanCount = 0;
@@ -97,6 +102,7 @@ export class ChangeFeed {
     if (!this.#budget.hasCapacityFor(bytes))
       throw new EraftError('ERAFT_OVERLOADED', `too many watchers on this node (${this.#budget.frames}). Retry later`);
     pending.charge(this.#budget, bytes);
+    // `nextUnsentKey` is non-empty while the watch is still sending the keys' initial values, which needs no waiting.
     if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
     else this.#servePage(request, pending);
     this.#renewRetention();
@@ -115,12 +121,13 @@ export class ChangeFeed {
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     this.#sweepTimer?.cancel();
     this.#applyCooldown?.cancel();
-    this.#fail(this.#watchers.all, makeError(false));
+    this.#fail(this.#watchers.all, makeError(/* inDoubt */ false));
   }
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
     const { multiRaft } = this.#context;
-    const round = new ReadRound(this.#replica, multiRaft.bufferPool, 0);
+    // A round is the read executor's unit of work. Term zero means that it does not depend on leadership.
+    const round = new ReadRound(this.#replica, multiRaft.bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
     multiRaft.requestTurn();
@@ -132,7 +139,9 @@ export class ChangeFeed {
     this.#retentionRenewedAt = clock.now();
     const { groupId } = this.#replica;
     const range = stateMachine.keyRange(groupId);
+    // A `system` range holds only cluster metadata, which cannot be watched.
     if (range === null || range.system) return;
+    // The command's key can be any key of this shard.
     this.#context.submit(
       encodeSingleCommand(groupId, COMMAND.retainChanges, range.start.length > 0 ? range.start : SMALLEST_KEY),
       DISCARD_RESPONSE,
@@ -166,6 +175,8 @@ export class ChangeFeed {
     const { stateMachine, multiRaft } = this.#context;
     this.#isScanning = true;
     this.#scanCount += 1;
+    // `tag` identifies this callback to the storage engine. A non-zero status is an error, and `body` is then its
+    // message.
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onPage(body, applied);
@@ -221,8 +232,10 @@ export class ChangeFeed {
    */
   #redirectIfIsolated(): void {
     const { role, leader } = this.#replica.raft;
-    // A follower that receives from its leader but cannot respond gets no new entries either.
+    // Check the connection too: in a one-way partition, a follower knows its leader but cannot acknowledge, and so gets
+    // no new entries.
     const hasLeader = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
+    // A missing leader counts only on the second check in a row, so that a short election does not disturb watchers.
     const isIsolated = this.isStalled || !(hasLeader || this.#hadLeader);
     if (isIsolated) for (const { pending } of this.#watchers.all) this.#context.rejectNotLeader(pending);
     this.#hadLeader = hasLeader;
@@ -236,6 +249,8 @@ export class ChangeFeed {
     const nearDeadline = this.#context.clock.now() + 2 * SWEEP_MS;
     this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
+      // The cohort (the watchers at one position) has the current position, and the request has the one that the client
+      // knows.
       const { pending, request, cohort } = watcher;
       if (
         !pending.releaseIfAbandoned() &&

@@ -1,5 +1,5 @@
-// A filter that quickly rules out that any watched range contains a changed key, in one pass over the key. Each range
-// is represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
+// A filter that quickly detects, in one pass over a changed key, that no watched range contains it. Each range is
+// represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
 // prefix or the key itself. The cost of a lookup does not depend on the number of ranges.
 import type { Interval } from './range-index.js';
 
@@ -23,6 +23,7 @@ export class PrefixFilter {
   /** Returns false if no range contains the key in `bytes[start, end)`. May return false positives. */
   mayContain(bytes: Uint8Array, start: number, end: number): boolean {
     const longest = Math.min(end - start, this.#countByLength.length - 1);
+    // In each iteration, `hash` is the hash of the key's first `length` bytes.
     for (let length = 0, hash = 0; length <= longest; hash = extendHash(hash, bytes[start + length++] ?? 0)) {
       if (this.#countByLength[length] !== 0 && this.#countByHash.has(hash)) return true;
     }
@@ -43,7 +44,7 @@ export class PrefixFilter {
 
 /**
  * Returns the length of the prefix that all keys of the range share. That is the common prefix of the bounds, plus one
- * byte if the range is like [`ab`, `ac`).
+ * byte if the exclusive end only increments that byte: all keys in [`ab`, `ac`) start with `ab`.
  */
 function commonPrefixLength({ first, end }: Interval): number {
   let commonLength = 0;

@@ -75,20 +75,23 @@ export class WatcherSet {
   }
 
   /**
-   * Advances all watchers that are positioned within a ChangePage, up to their first matching change or the end of the
-   * page.
+   * Advances all watchers that are positioned within `body`, an encoded page of the change log, up to their first
+   * matching change or the end of the page. Returns the page's reader, from which the caller can get the end of the
+   * change log.
    *
-   * @param onChange - Called for each watcher that matches the change at `position`, after it has been removed. Must
-   *   not add watchers.
+   * @param onChange - Called for each watcher that matches the change at `position`, after the watcher has been
+   *   removed. Must not add watchers.
    */
   advanceThrough(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
     const page = new ChangeReader(body);
+    // The advancing cohort. It starts empty, absorbs each cohort that it passes, and receives its position at the end.
     let cohort: Cohort = { position: 0, members: new Set() };
     const matches: Watcher[] = [];
     while (page.next()) {
       const { kind, position } = page;
       cohort = this.#mergeCohortAt(cohort, position);
       if (cohort.members.size === 0) continue;
+      // A split of the shard wakes every watcher. For other changes, the key is `body[keyStart, valueStart)`.
       if (kind === CHANGE.split) for (const watcher of cohort.members) matches.push(watcher);
       else if (this.#prefixFilter.mayContain(body, page.keyStart, page.valueStart))
         this.#index.findContaining(body.toString('latin1', page.keyStart, page.valueStart), matches);
@@ -104,7 +107,10 @@ export class WatcherSet {
     return page;
   }
 
-  /** Merges the cohort that is waiting at `position`, if there is one, with the advancing cohort. */
+  /**
+   * Merges the cohort that is waiting at `position`, if there is one, with the advancing cohort. Returns the merged
+   * cohort.
+   */
   #mergeCohortAt(advancing: Cohort, position: number): Cohort {
     const waiting = this.#cohorts.get(position);
     if (waiting === undefined) return advancing;
