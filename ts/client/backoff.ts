@@ -1,5 +1,7 @@
 import type { Clock, Random, Timer } from '../base/clock.js';
 
+const DOUBLINGS_MAX = 30;
+
 export interface BackoffOptions {
   /** The first delay, before jitter is applied. */
   readonly initialMs: number;
@@ -34,7 +36,10 @@ export class Backoff {
    */
   wait(callback: () => void): void {
     if (this.#timer !== undefined) return;
-    const delayMs = Math.min(this.#options.maxMs, this.#options.initialMs * 2 ** Math.min(this.#attempts, 30));
+    const delayMs = Math.min(
+      this.#options.maxMs,
+      this.#options.initialMs * 2 ** Math.min(this.#attempts, DOUBLINGS_MAX),
+    );
     this.#attempts++;
     this.#timer = this.#clock.after(delayMs * (1 - this.#random() / 2), () => {
       this.#timer = undefined;

@@ -86,7 +86,10 @@ export class PendingCalls {
     return this.#count;
   }
 
-  /** The time for which the deadline timer is set, which is never later than any pending call's deadline. */
+  /**
+   * A lower bound on the deadlines of all pending calls: the time for which the timer is set, or Infinity if it is not
+   * set.
+   */
   get earliestDeadline(): number {
     return this.#timerAt;
   }
@@ -151,22 +154,22 @@ export class PendingCalls {
     if (call.isSettled) return;
     const outcome = call.withdraw();
     this.reject(call, createError(outcome));
-    this.#requestEndOfTurn(); // Other calls may have been blocked by this one.
+    this.#requestEndOfTurn(); // Queued calls that waited behind this one can be sent at the end of the turn.
   }
 
   cancelAll(createError: (outcome: Outcome | undefined) => EraftError): void {
     while (this.#first !== undefined) this.cancel(this.#first, createError);
   }
 
-  /** Calls `callback` as soon as no call is pending, which may be immediately. */
+  /** Calls `callback` once, as soon as no call is pending, which may be immediately. Replaces an earlier callback. */
   whenIdle(callback: () => void): void {
     this.#onIdle = callback;
     if (this.#count === 0) this.#handleIdle();
   }
 
   /**
-   * Cancels the deadline timer if no call is pending. This waits for the end of the turn because most calls are
-   * followed by another one with a later deadline, which can reuse the timer.
+   * Cancels the deadline timer if no call is pending. `settle` does not cancel the timer itself, because another call
+   * usually starts in the same turn and can reuse it.
    */
   endTurn(): void {
     if (this.#count > 0 || this.#timer === undefined) return;
@@ -189,8 +192,8 @@ export class PendingCalls {
   }
 
   /**
-   * Rejects all calls that are past their deadline, and sets the timer for the earliest remaining one. This scans every
-   * call, but with the default timeout it runs only once in 5 s.
+   * Rejects all calls that are past their deadline, and sets the timer for the earliest remaining one. Scanning every
+   * call is affordable, because the timer normally fires only about once per call timeout.
    */
   #expireCalls(): void {
     this.#timer = undefined;

@@ -27,14 +27,21 @@ export interface ResponseHandler {
  * Receives changes of the transport's state. A lost connection is reported to each request's `ResponseHandler` instead.
  */
 export interface ChannelListener {
-  /** Called when requests may be sent, including retries of lost ones. */
+  /**
+   * Called when requests may be sent: after a connection was established, and after requests were lost while it stayed
+   * up.
+   */
   onUp(): void;
+  /** Called when a node has rejected the credentials. The transport keeps retrying. */
   onAuthFailed?(reason: EraftError): void;
+  /** Called when the transport has been down for a long time, and an endpoint has reported a different cluster id. */
   onForeignCluster?(reason: EraftError): void;
   onEnded(reason: EraftError): void;
 }
 
+/** The frame header stores the request id and the timeout in 32 bits each. */
 const REQUEST_ID_MAX = 0xffff_ffff;
+const HEADER_TIMEOUT_MS_MAX = 0xffff_ffff;
 
 /** The node's timeout is up to this much shorter than the caller's, so that the node's error arrives in time. */
 const ERROR_MARGIN_MS = 250;
@@ -66,8 +73,8 @@ export class Channel implements TransportEvents {
   }
 
   /**
-   * Incremented on every new connection. State that belongs to a connection, such as a read snapshot, is lost when this
-   * changes.
+   * Incremented on every new connection. State that a node keeps per connection, such as the snapshot that a scan
+   * reads, is lost when this changes.
    */
   get generation(): number {
     return this.#generation;
@@ -86,8 +93,9 @@ export class Channel implements TransportEvents {
    * Assigns a request id, writes the frame header and sends the frame. The transport must be up. `handler` may be
    * called before this method returns.
    *
-   * @param neighbor - The group of the next shard in key order, according to the client's shard map. A split changes
-   *   it, so any node can reject a request that was routed with an outdated map. Zero disables the check.
+   * @param neighbor - Lets the node detect that the client's shard map is outdated. It is the group of the shard that
+   *   follows `group` in key order in that map. If `group` has split since, the node's own map has a different
+   *   neighbor, and the node rejects the request. Zero disables the check.
    */
   send(
     frame: Uint8Array,
@@ -102,14 +110,14 @@ export class Channel implements TransportEvents {
     } while (this.#handlers.has(this.#lastRequestId));
     // Give the node a shorter timeout, so that it can report the cause while the caller is still waiting.
     const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
-    const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), REQUEST_ID_MAX));
-    writeFrameHeader(frame, 0, kind, group, this.#lastRequestId, headerTimeoutMs);
+    const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), HEADER_TIMEOUT_MS_MAX));
+    writeFrameHeader(frame, /* offset */ 0, kind, group, this.#lastRequestId, headerTimeoutMs);
     stampNeighbor(frame, neighbor);
     this.#handlers.add(this.#lastRequestId, handler);
     this.#transport.send(frame);
   }
 
-  /** See `ClientTransport.pinConnection`. */
+  /** Keeps the transport from switching nodes, where possible, until the returned function is called. */
   pinConnection(): () => void {
     return this.#transport.pinConnection();
   }
@@ -143,6 +151,7 @@ export class Channel implements TransportEvents {
   onRequestsLost(requestIds: readonly number[], reason: EraftError): void {
     if (requestIds.length === 0) return;
     for (const requestId of requestIds) this.#handlers.remove(requestId)?.onLost(reason);
+    // Prompt the listeners to resend the lost requests.
     if (this.#isUp) for (const listener of this.#listeners) listener.onUp();
   }
 
@@ -176,8 +185,8 @@ export class Channel implements TransportEvents {
         this.#transport.setShardLeader(group, leader);
         return;
       }
-      // A leader id of 0 means that the node knows no leader.
-      this.#transport.updateEndpoints(leader.endpoints, leader.id !== 0);
+      // A leader id of 0 means that the node knows no leader. Such a node may not know all other nodes either.
+      this.#transport.updateEndpoints(leader.endpoints, /* isComplete */ leader.id !== 0);
       if (leader.id === 0) this.#transport.reportNoLeader();
       else this.#transport.followLeader(leader);
       return;
@@ -185,7 +194,7 @@ export class Channel implements TransportEvents {
     const handler = this.#handlers.get(requestId);
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
-      // Request id 0 marks an error of the whole connection.
+      // Request id 0 marks an error of the whole connection. `onFrame` catches it and disconnects.
       if (requestId === 0) throw error;
       this.#handlers.remove(requestId);
       handler?.onRejected(error);

@@ -17,13 +17,16 @@
 import type { EraftError } from '../base/errors.js';
 import type { Leader } from '../proto/connection-frames.js';
 
-/** The limits of the connected node, as reported in its handshake response (`Welcome`). */
+/** The limits of the connected node, as reported in its handshake response. */
 export interface TransportLimits {
   readonly keyBytesMax: number;
   readonly valueBytesMax: number;
   readonly frameBytesMax: number;
   readonly batchCommandsMax: number;
-  /** The maximum number of unanswered write frames, and separately of read frames. At least 1. */
+  /**
+   * The maximum number of write frames that may await a response. The same limit applies separately to read frames. At
+   * least 1.
+   */
   readonly inflightBatchesMax: number;
 }
 
@@ -50,8 +53,8 @@ export interface TransportEvents {
    */
   onAuthFailed?(reason: EraftError): void;
   /**
-   * The transport has been down for a long time, and one endpoint belongs to another cluster. Watches reject with
-   * `reason`; the transport keeps retrying.
+   * The transport has been down for a long time, and an endpoint has reported a different cluster id. Watches, which
+   * have no timeout, reject with `reason`. The transport keeps retrying.
    */
   onForeignCluster?(reason: EraftError): void;
   /** The transport has ended permanently. All pending and future calls reject with `reason`. */
@@ -66,8 +69,9 @@ export interface ClientTransport {
   /** Starts connecting. Called once. May call `events.onUp` before it returns. */
   open(events: TransportEvents): void;
   /**
-   * Sends one complete frame. Allowed only between `onUp` and `onDown`. The transport never modifies the frame. The
-   * sender rewrites its header only to resend it, after a response or a disconnect.
+   * Sends one complete frame. Allowed only between `onUp` and `onDown`. The transport may keep the frame without
+   * copying it, but must not modify it. The caller leaves the frame unchanged until a response arrives or the request
+   * is lost.
    */
   send(frame: Uint8Array): void;
   /**
@@ -86,10 +90,12 @@ export interface ClientTransport {
   setShardLeader(group: number, leader: Leader): void;
   /**
    * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the
-   * node holds state for this connection, such as a read snapshot.
+   * node holds state for this connection, such as the snapshot that a scan reads.
    */
   pinConnection(): () => void;
-  /** Reports that the connected node has no leader. If that lasts, the transport tries another node. */
+  /**
+   * Reports that the connected node knows no leader of the meta group. If that lasts, the transport tries another node.
+   */
   reportNoLeader(): void;
   /** Disconnects from a node that has failed or violated the protocol, and reconnects: `onDown`, and later `onUp`. */
   fail(reason: EraftError): void;

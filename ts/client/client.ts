@@ -32,11 +32,11 @@ export interface ClientOptions {
    */
   silenceMs?: number;
   /**
-   * The maximum number of writes, and separately of keys to read, that may be queued for sending. Further calls reject
-   * with `ERAFT_OVERLOADED`. Default: 131,072.
+   * The maximum number of writes that may be queued for sending. The same limit applies separately to the keys of
+   * queued reads. Further calls reject with `ERAFT_OVERLOADED`. Default: 131,072.
    */
   queueCommandsMax?: number;
-  /** The maximum size in bytes of each of those queues. Default: 64 MiB. */
+  /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   queueBytesMax?: number;
   /** A name for this client, which appears in the nodes' logs. */
   name?: string;
@@ -53,6 +53,7 @@ export interface ClientOptions {
  * @internal
  */
 export interface ClientEnvironment {
+  /** Its timers do not keep the process alive, whereas those of `keepAliveClock` do. */
   readonly clock?: Clock;
   readonly keepAliveClock?: Clock;
   readonly random?: Random;
@@ -67,7 +68,7 @@ export type ClientState = 'connecting' | 'connected' | 'closed';
 
 /** The events that a {@link Client} emits, with their arguments. */
 export type ClientEvents = {
-  /** Emitted when the client learns of a new leader. */
+  /** Emitted when the client learns of a new {@link Client.leader}. */
   leader: [leader: { readonly id: number; readonly address: string }];
   /**
    * Emitted when the connection state changes. The state becomes `closed` when `close` is called, or when the cluster
@@ -165,7 +166,8 @@ export class Client extends KeyValueClient {
   }
 
   /**
-   * The id and address of the last known leader, or `undefined` if none has been reported yet.
+   * The id and address of the last known leader of the Raft group that stores the cluster's metadata, or `undefined` if
+   * none has been reported yet. Other shards have their own leaders.
    *
    * @example
    * console.log(client.leader?.address);
@@ -325,6 +327,7 @@ class ConnectionState {
   }
 }
 
+/** An object rather than an array, so that the compiler checks that no option is missing. */
 const OPTION_NAMES = {
   cluster: true,
   timeoutMs: true,
@@ -339,6 +342,7 @@ const OPTION_NAMES = {
 
 function validateClientOptions(options: ClientOptions): void {
   assertOptionsObject(options);
+  // The section name '' stands for the top level of the options.
   assertKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
   for (const name of ['cluster', 'name'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'string')
@@ -346,6 +350,6 @@ function validateClientOptions(options: ClientOptions): void {
   }
   if (options.tls !== undefined) validateClientTlsOptions('Client.connect', options.tls);
   for (const name of ['queueCommandsMax', 'queueBytesMax'] as const) {
-    if (options[name] !== undefined) validateInteger(options[name], name, 1);
+    if (options[name] !== undefined) validateInteger(options[name], name, /* min */ 1);
   }
 }

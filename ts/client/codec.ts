@@ -5,10 +5,11 @@ import type { Encoding, EncodingName } from './key-value.js';
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /**
- * Decoders for keys and values. `key` and `value` take ownership of their argument, and may return it without copying.
+ * Decoders for keys and values. `key` and `value` may return their argument without copying it, so the caller must not
+ * reuse those bytes.
  */
 export interface Codec<K, V> {
-  /** Copies a key that the caller passed in, and converts it to the result type. */
+  /** Converts a key that the application passed to a call into the key type of the call's result. Always copies. */
   fromCallerKey(callerKey: Bytes): K;
   key(bytes: OwnedBytes): K;
   value(bytes: OwnedBytes): V;

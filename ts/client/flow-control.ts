@@ -22,8 +22,8 @@ export class InflightLimiter {
   /**
    * Returns true if a group with this many frames and bytes in flight may send another frame.
    *
-   * With several groups, a group may send only while it uses less capacity than is still free. A group that has lost
-   * its quorum and does not respond therefore cannot block the others.
+   * With several groups, a group may send only while its own usage is below the remaining free capacity. It can
+   * therefore take only about half of what the others leave, so a group that does not respond cannot block them.
    */
   canSend(frames: number, bytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
@@ -32,7 +32,7 @@ export class InflightLimiter {
   }
 }
 
-/** One group's share of an `InflightLimiter`. */
+/** Counts one group's frames and bytes in flight, and adds them to the totals of the shared `InflightLimiter`. */
 export class GroupQuota {
   frames = 0;
   bytes = 0;
@@ -69,11 +69,12 @@ const STALL_MS = 500;
  * client's queue, which leaves the other half to other shards.
  */
 export class StallDetector {
+  /** When the current wait for progress began. Infinity if no call has arrived since the last progress. */
   #waitingSince = Number.POSITIVE_INFINITY;
 
   /**
    * Records a new call for the group. Throws ERAFT_OVERLOADED if the group is stalled and the client's queue is half
-   * full.
+   * full. `isIdle` is true if the group has nothing queued or in flight, so that the wait starts with this call.
    */
   admit(
     { group, isIdle }: { readonly group: number; readonly isIdle: boolean },

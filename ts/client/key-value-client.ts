@@ -1,4 +1,5 @@
-// The implementation of KeyValue on top of a transport. `Client` and `Store` both extend it.
+// The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
+// extend it.
 import type { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
@@ -42,11 +43,11 @@ export interface KeyValueClientOptions {
   /** The timeout for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number;
   /**
-   * The maximum number of queued writes, and separately of queued keys to read. Further calls reject with
-   * ERAFT_OVERLOADED. Default: 131,072.
+   * The maximum number of queued writes. The same limit applies separately to the keys of queued reads. Further calls
+   * reject with ERAFT_OVERLOADED. Default: 131,072.
    */
   readonly queueCommandsMax?: number;
-  /** The maximum size in bytes of each of those queues. Default: 64 MiB. */
+  /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
   readonly queueBytesMax?: number;
 }
 
@@ -65,7 +66,10 @@ const INITIAL_LIMITS: TransportLimits = {
   inflightBatchesMax: 1,
 };
 
-/** The common base of `Client` and `Store`: the KeyValue methods, plus administration, backups and compaction. */
+/**
+ * The common base of `Client` and `Store`. It inherits the KeyValue methods from `TypedHandle`, with keys and values
+ * returned as bytes, and adds administration, backups and compaction.
+ */
 export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['bytes']> {
   /**
    * Lists and changes the cluster's nodes and shards. See {@link Cluster}.
@@ -93,7 +97,8 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 
   /**
-   * Gives a subclass access to the client's internals. The Redis server uses it to submit its own kinds of commands.
+   * Gives a subclass access to the client's internals. eraft's Redis-compatible server uses it to submit Redis
+   * commands.
    *
    * @internal
    */
@@ -134,8 +139,8 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
 }
 
 /**
- * Creates and owns the client's components, and shuts them down on close. The client shares them with all handles that
- * its `as()` method returns.
+ * Creates and owns the client's components, and shuts them down on close. The client shares them with the views in
+ * other encodings that its `as()` method returns.
  */
 class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly traceSource: TraceSource;
@@ -144,14 +149,20 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly shardMap: ClientShardMap;
   readonly writes: WriteRouter;
   readonly reads: ReadRouter;
+  /** Serves `get` synchronously from the memory of a node in this process. Undefined for a network client. */
   readonly cachedReads: CachedReads | undefined;
+  /** Sends the requests that are not batched, such as scan pages and administrative requests. */
   readonly singleRequests: SingleRequests;
+  /** Schedules `#endTurn`, which sends the calls that were made in one event-loop iteration (a turn) together. */
   readonly turn: Turn;
   readonly clock: Clock;
   readonly timeoutMs: number;
   readonly keepAliveClock: Clock;
   readonly random: Random;
-  /** The random source for secrets. If undefined, the operating system's secure generator is used. */
+  /**
+   * The random source for session secrets and lock ids. Unlike `random`, it must not default to `Math.random`: if it is
+   * undefined, the operating system's secure generator is used.
+   */
   readonly secretRandom: Random | undefined;
   readonly closeHooks = new Set<() => void>();
   /** The error for new calls, once the client is closed or its transport has ended. */
@@ -238,8 +249,11 @@ function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
 /**
  * Adapts a connection-level error to one call, so that a write that may have been applied is never reported as not
  * applied.
+ *
+ * @param outcome - 'not-applied' or 'unknown' (may have been applied) for a write; undefined for a read.
  */
 function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
+  // Most error codes imply an outcome. Those marked 'varies' carry the outcome of the individual call.
   const codeOutcome = ERRORS[error.code].outcome;
   if (codeOutcome === 'varies')
     return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });

@@ -100,7 +100,8 @@ export interface ScanOptions extends ReadOptions {
 /** Options for `put` and `delete`. */
 export interface WriteOptions extends CallOptions {
   /**
-   * Also returns the entry that the write replaced or deleted. The write then has to wait for that entry to be read.
+   * Also returns the entry that the write replaced or deleted. This can be slower, because the node must read that
+   * entry.
    */
   previous?: boolean;
 }
@@ -155,7 +156,7 @@ export interface ChangeBatch<K, V> {
   readonly cursor: string;
 }
 
-/** A stream of changes, returned by {@link KeyValue.watch}. Leave the loop to end it. */
+/** A stream of changes, returned by {@link KeyValue.watch}. Exiting the `for await` loop ends the watch. */
 export interface Watch<K, V> extends AsyncIterable<Change<K, V>> {
   /**
    * Returns the same changes in batches, each with a cursor for resuming.
@@ -173,7 +174,10 @@ export interface LockOptions {
    * least 100. Default: 10,000.
    */
   ttlMs?: number | undefined;
-  /** The value of the lock's key while it is held, as seen by `holder` and `watch`. Default: empty. */
+  /**
+   * The value of the lock's key while it is held, as returned by {@link KeyValue.holder} and seen by watches. Default:
+   * empty.
+   */
   value?: Bytes | undefined;
   /** Cancels the wait for the lock. If the lock is already held, aborting releases it. */
   signal?: AbortSignal | undefined;
@@ -191,12 +195,12 @@ export interface LockOptions {
  */
 export interface Lock extends AsyncDisposable {
   /**
-   * The fencing token, which is greater than that of every earlier holder. Have the protected resource check it,
-   * because a paused process can lose the lock without noticing.
+   * The fencing token, which is greater than that of every earlier holder. A paused process can lose the lock without
+   * noticing, so the protected resource should reject requests with a token older than the newest it has seen.
    */
   readonly token: number;
   /**
-   * Aborts when the lock is released or lost. Unless the process is paused, this happens before another client can
+   * Aborts when the lock is released or lost. Unless the process is paused, the signal aborts before another client can
    * acquire the lock.
    */
   readonly lost: AbortSignal;

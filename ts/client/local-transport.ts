@@ -24,13 +24,16 @@ const LOCAL_LIMITS: TransportLimits = {
   valueBytesMax: LIMITS.valueBytesMax,
   frameBytesMax: LIMITS.clientFrameBytesMax,
   batchCommandsMax: LIMITS.batchCommandsMax,
+  // The number of unacknowledged batches for which a node can detect retries.
   inflightBatchesMax: LIMITS.sessionWindow,
 };
 
 /**
  * The transport of an embedded `Store`. It needs no handshake and does not follow the leader, because the local node
- * forwards requests. It goes down only after a malformed response, or while its service is detached, which happens when
- * a data directory that several processes share changes its owner.
+ * forwards requests.
+ *
+ * It goes down only after a malformed response, or while its service is detached. Detaching is for a data directory
+ * that several processes share: one of them runs the node, and the service is replaced when another one takes over.
  */
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
@@ -39,8 +42,8 @@ export class LocalTransport implements ClientTransport {
   #events: TransportEvents | undefined;
 
   /**
-   * @param sendCapacity - Returns how many response bytes the connection can accept now. Default: unlimited, because
-   *   responses go directly to the caller.
+   * @param sendCapacity - Returns the size of response that the connection can accept now: 'any', 'small' or 'none'.
+   *   Default: 'any', because responses go directly to the caller and need no backpressure.
    */
   constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
     this.#service = service;
@@ -101,6 +104,7 @@ export class LocalTransport implements ClientTransport {
     this.#dropConnection();
     events.onDown(reason);
     setImmediate(() => {
+      // Reconnect, unless the transport was closed in the meantime.
       if (this.#events === events) this.open(events);
     });
   }

@@ -39,23 +39,25 @@ import {
 } from './watch/change-log.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
-/** Fractions of the TTL: the holder renews after the first, and considers the lock lost after the second. */
+/** The holder renews the lock after this fraction of the TTL. */
 const RENEW_FRACTION = 0.25;
+/** Without a confirmed renewal, the holder considers the lock lost after this fraction of the TTL. */
 const VALID_FRACTION = 0.8;
 const RETRY_DELAY_MS = 50;
 /**
- * A grant that arrives after half of its TTL has passed is requested again. Such retries block other clients, so their
- * number is limited.
+ * A grant is late if it arrives more than half of the TTL after the request was sent. The lock is then requested again.
+ * Other clients stay blocked during these retries, so their number is limited.
  */
 const LATE_GRANTS_MAX = 3;
-/** The longest timeout of one long-poll request. A request that the client abandons stays on the node until then. */
+/** The longest timeout of one long-poll request. It bounds how long an abandoned request stays on the node. */
 const WAIT_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the long-poll request that returns when the lock is available to this waiter. */
 const GRANT_WATCH = {
+  // Empty: report only new changes, without first listing the existing keys.
   nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.lockAvailable,
-  pageBytes: 0,
+  pageBytes: 0, // One change is enough to end the wait.
   keysOnly: true,
   longPoll: true,
 };
@@ -81,6 +83,7 @@ class LockRequest {
   readonly #name: Uint8Array;
   readonly #ttlMs: number;
   readonly #id: Uint8Array;
+  /** Aborts when the request is cancelled or the lock is released or lost. Its signal is `Lock.lost`. */
   readonly #ended = new AbortController();
   readonly #removeAbortListener: () => void;
   readonly #onClose = (): void =>
@@ -95,6 +98,7 @@ class LockRequest {
     this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
+    // The id is 16 random bytes. Each call generates 8.
     this.#id = Buffer.concat([generateSessionSecret(deps.secretRandom), generateSessionSecret(deps.secretRandom)]);
     this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
     deps.closeHooks.add(this.#onClose);
@@ -105,14 +109,17 @@ class LockRequest {
       return this.#createHandle(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
     } catch (error) {
       void this.#end(error);
+      // This is `error`, unless an abort or a close has ended the request earlier.
       throw this.#ended.signal.reason;
     }
   }
 
   /**
    * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
-   * request's place in the queue. The command returns `logEnd` if the lock is taken, and otherwise the token in
-   * `number`.
+   * request's place in the queue.
+   *
+   * If the lock is taken, the command's result has `logEnd`, the current end of the change log, from which to wait.
+   * Otherwise its `number` is the fencing token, or zero if the lock is not held.
    */
   async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
     const { clock } = this.#deps;
@@ -154,7 +161,7 @@ class LockRequest {
 
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
-   * reached. The notification is a change whose key is this request's id.
+   * reached. The shard signals availability with a change whose key is this request's id.
    */
   async #waitForNotification(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
@@ -171,6 +178,8 @@ class LockRequest {
         waitController.signal,
       );
     } catch (error) {
+      // These errors only end the wait, and the caller repeats the lock command. "History lost" means that the change
+      // log has already discarded `position`.
       if (!waitController.signal.aborted && !isTransientError(error) && !isHistoryLost(error)) throw error;
     } finally {
       timer.cancel();
@@ -212,6 +221,7 @@ class LockRequest {
       const sentAt = this.#deps.clock.now();
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
+      // `number` is the fencing token, or zero if this request no longer holds the lock.
       if (result.number === 0) throw this.#lostError('was lost: its key expired, or was overwritten or deleted');
       return this.#extendValidity(sentAt);
     }
@@ -258,7 +268,9 @@ class LockRequest {
         createCommand(COMMAND.unlock, this.#name, this.#id),
         deadline,
       ).catch(() => undefined);
-      this.#ended.abort(reason); // Listeners run before the unlock command is sent at the end of the turn.
+      // Abort listeners run first, because the unlock command is only queued until the end of this event-loop
+      // iteration.
+      this.#ended.abort(reason);
     }
     await this.#unlockResult;
   }

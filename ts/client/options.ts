@@ -6,6 +6,7 @@ import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
+/** Names that a caller may try in order to set a TTL. Where one is not a valid option, the error shows `TTL_HINT`. */
 const TTL_LOOKALIKES: ReadonlySet<string> = new Set(
   'ttlMs ttlms ttlMS ttl TTL ttlSeconds ex EX px PX expire expires expiresIn expiry maxAge'.split(' '),
 );
@@ -58,7 +59,7 @@ export function validateWriteOptions(method: keyof typeof WRITE_OPTION_NAMES, op
 /** Returns the validated `ttlMs` option, or 0 if it is absent. */
 export function validateTtl(options: TtlOptions | undefined): number {
   if (options?.ttlMs === undefined) return 0;
-  validateInteger(options.ttlMs, 'ttlMs', 1);
+  validateInteger(options.ttlMs, 'ttlMs', /* min */ 1);
   return options.ttlMs;
 }
 
@@ -100,6 +101,7 @@ export function validateFlag(value: unknown, name: string): boolean {
   return value === true;
 }
 
+/** Validated read options. `consistency` is a value of `CONSISTENCY`. A `minRevision` of zero means no minimum. */
 export interface ReadMode {
   readonly consistency: number;
   readonly minRevision: number;
@@ -111,21 +113,21 @@ export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
     throw new TypeError(`consistency must be 'linearizable' or 'stale', got ${String(consistency)}`);
   }
   const minRevision = options?.minRevision ?? 0;
-  validateInteger(minRevision, 'minRevision', 0);
+  validateInteger(minRevision, 'minRevision', /* min */ 0);
   return { consistency: CONSISTENCY[consistency], minRevision };
 }
 
-/**
- * One command of a batch, before it is encoded. `kind` is a `COMMAND` value. A transaction starts with a header
- * command, whose `parts` counts the conditions and operations that follow. `number` is the numeric argument, such as a
- * TTL, a revision or an increment; see proto/command.fbs.
- */
+/** One command of a batch, before it is encoded; see proto/command.fbs. */
 export interface Command {
+  /** A value of `COMMAND`. */
   readonly kind: number;
+  /** A bit set of `COMMAND_FLAG` values. */
   readonly flags: number;
+  /** In the header command of a transaction, the number of conditions and operations that follow. Otherwise zero. */
   readonly parts: number;
   readonly key: Bytes;
   readonly value: Bytes;
+  /** The numeric argument, such as a TTL, a revision or the amount of an increment. */
   readonly number: number;
 }
 
@@ -141,7 +143,7 @@ export function conditionCommand(when: Condition): Command {
   if (kinds.length !== 1) throw new TypeError('a condition must have exactly one of revision, value and exists');
   validateOptionNames('a condition', when, CONDITION_FIELDS);
   if ('revision' in when) {
-    validateInteger(when.revision, 'revision of a condition', 0);
+    validateInteger(when.revision, 'revision of a condition', /* min */ 0);
     return createCommand(COMMAND.revisionIs, when.key, EMPTY, when.revision);
   }
   if ('value' in when) {
@@ -171,7 +173,7 @@ export function operationCommand(operation: Operation): Command {
 }
 
 export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {
-  // `number` holds the amount, so the TTL is sent as a 64-bit value.
+  // The command's `number` field holds the amount, so the TTL is sent in its `value` field, as a 64-bit integer.
   const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
   return createCommand(COMMAND.increment, key, ttl, by);
 }

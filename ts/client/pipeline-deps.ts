@@ -8,16 +8,16 @@ import type { Turn } from './turn.js';
 export interface PipelineDeps {
   readonly channel: Channel;
   readonly pending: PendingCalls;
-  /** Schedules the flush at the end of the current event-loop iteration. */
+  /** Schedules the sending of queued calls for the end of the current event-loop iteration (a turn). */
   readonly turn: Turn;
   /** The clock for retry delays. */
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * The random source for the secrets that authenticate write sessions. If undefined, the operating system's secure
-   * generator is used.
+   * The random source for the secrets that authenticate sessions. A session numbers a client's write batches, so that a
+   * retry is applied only once. If undefined, the operating system's secure generator is used.
    */
   readonly secretRandom?: Random | undefined;
-  /** The default timeout. It is also sent with requests for which no caller is waiting. */
+  /** The default timeout of a call. Background requests, such as a fetch of the shard map, use it too. */
   readonly timeoutMs: number;
 }

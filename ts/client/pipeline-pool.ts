@@ -3,8 +3,8 @@
 import type { Shard } from './shard-map.js';
 
 /**
- * The number of idle pipelines to keep. Each costs about 1 KB, and a kept write pipeline saves the round trip that
- * registers a session.
+ * The number of idle pipelines to keep. Each costs about 1 KB. Keeping one saves a round trip, because a new write
+ * pipeline must first register a session, with which its shard detects retries.
  */
 const IDLE_PIPELINES_MAX = 1_024;
 
@@ -47,7 +47,8 @@ export class PipelinePool<P extends Pipeline> {
   }
 
   /**
-   * Creates an additional pipeline for the shard. It is flushed like the others, but `getOrCreate` never returns it.
+   * Creates an additional pipeline for the shard, for a write that must wait without blocking other writes. It is
+   * flushed like the others, but `getOrCreate` never returns it.
    */
   createExtra(shard: Shard): P {
     const pipeline = this.#create(shard);
@@ -86,9 +87,10 @@ export class PipelinePool<P extends Pipeline> {
         return;
       }
       pipeline.flush();
-      // With a single group, its pipeline stays active, which saves moving it between the sets at every flush.
-      if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle)
-        this.#markIdle(pipeline);
+      // The only registered pipeline stays active even when idle, which saves moving it between the sets at every
+      // flush.
+      const isOnlyPipeline = this.#byGroup.size === 1 && this.#byGroup.get(pipeline.group) === pipeline;
+      if (!isOnlyPipeline && pipeline.isIdle) this.#markIdle(pipeline);
       else flushedAndActive++;
     }
   }
@@ -105,7 +107,7 @@ export class PipelinePool<P extends Pipeline> {
 
   #markIdle(pipeline: P): void {
     this.#active.delete(pipeline);
-    if (this.#byGroup.get(pipeline.group) !== pipeline) return; // It has been removed.
+    if (this.#byGroup.get(pipeline.group) !== pipeline) return; // A removed or extra pipeline is not kept.
     this.#idle.add(pipeline);
     if (this.#idle.size <= IDLE_PIPELINES_MAX) return;
     const [oldest] = this.#idle;

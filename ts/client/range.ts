@@ -25,9 +25,10 @@ export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
 const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
- * Rejects deleteRange arguments that are probably a mistake. A misspelled option, an undefined bound or a missing range
- * would each delete every key. A second argument is rejected too, because a limit in it would be ignored.
+ * Rejects deleteRange arguments that are probably a mistake. If they were ignored, a misspelled option, an undefined
+ * bound or a missing range could delete every key.
  *
+ * @param extraArgument - A second argument of deleteRange, which takes only one. A `limit` in it would be ignored.
  * @throws TypeError
  */
 export function validateDeleteRange(options: RangeOptions, extraArgument: unknown): void {
@@ -43,7 +44,10 @@ export function validateDeleteRange(options: RangeOptions, extraArgument: unknow
     throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
 }
 
-/** A valid range that contains no keys. Callers compare against it by identity. */
+/**
+ * A valid range that contains no keys. Its bounds are one zero byte, because empty bounds would mean unbounded. Callers
+ * compare against it by identity.
+ */
 export const EMPTY_RANGE: Range = { first: new Uint8Array([0]), end: new Uint8Array([0]) };
 
 /**
@@ -65,6 +69,7 @@ export function resolveRange(options: RangeOptions): Range {
   if (options.lt !== undefined) upperBounds.push(parseBound(options.lt, 'lt'));
   if (options.lte !== undefined) {
     const lte = parseBound(options.lte, 'lte');
+    // Keys are never empty, so none is less than or equal to the empty key.
     if (lte.length === 0) return EMPTY_RANGE;
     const end = smallestKeyAfter(lte);
     if (end !== undefined) upperBounds.push(end);
@@ -111,7 +116,10 @@ export function clampToShard(range: Range, shard: Range): Range {
   return { first, end: endsInShard ? range.end : shard.end };
 }
 
-/** Returns the part of `range` after `shard`, or before it if `reverse` is set. */
+/**
+ * Returns the part of `range` that a scan has left after `shard`: the higher keys, or the lower ones if `reverse` is
+ * set.
+ */
 export function rangeAfterShard(range: Range, shard: Range, reverse: boolean): Range {
   if (reverse)
     return compareBytes(range.first, shard.first) < 0 ? { first: range.first, end: shard.first } : EMPTY_RANGE;
@@ -119,7 +127,9 @@ export function rangeAfterShard(range: Range, shard: Range, reverse: boolean): R
   return extendsPastShard ? { first: shard.end, end: range.end } : EMPTY_RANGE;
 }
 
-/** Returns the part of `range` after `key`, or before it if `reverse` is set. */
+/**
+ * Returns the part of `range` that a scan has left after `key`: the higher keys, or the lower ones if `reverse` is set.
+ */
 export function rangeAfterKey(range: Range, key: Uint8Array, reverse: boolean): Range {
   if (reverse) return compareBytes(range.first, key) < 0 ? { first: range.first, end: key } : EMPTY_RANGE;
   const first = smallestKeyAfter(key);

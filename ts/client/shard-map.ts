@@ -25,8 +25,9 @@ import { readTimeoutError } from './reads/call.js';
 export interface Shard extends Range {
   readonly group: number;
   /**
-   * The group of the next shard in key order, or this shard's own group if it is the last. A split changes it, so
-   * requests carry it to let nodes detect a stale route.
+   * The group of the next shard in key order, or this shard's own group if it is the last. Splitting this shard gives
+   * it a new neighbor. Requests carry the value, so that a node can compare it with its own map and detect a stale
+   * route.
    */
   readonly neighbor: number;
 }
@@ -100,10 +101,14 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#listeners.push(listener);
   }
 
-  /** Marks a shard as stale, and resolves once a newer map has replaced it. Rejects with the same errors as a read. */
+  /**
+   * Marks a shard as stale, and resolves once a newer map has replaced it. Rejects with the same errors as a read.
+   *
+   * @param description - Names the waiting operation in the timeout error.
+   */
   waitForRefresh(shard: Shard, description: string, deadline: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (signal?.aborted) throw abortError(signal, undefined);
+      if (signal?.aborted) throw abortError(signal, /* write outcome */ undefined);
       this.markStale(shard);
       if (!this.isStale(shard)) {
         resolve();
@@ -118,7 +123,9 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
       });
       this.#waiters.add(waiter);
       this.#deps.pending.add(waiter, signal);
-      this.refreshIfStale(); // An in-process transport may have responded synchronously, before the waiter was registered.
+      // An in-process transport may have answered the fetch of `markStale` synchronously with an old map. If no call
+      // was pending then, no retry was scheduled.
+      this.refreshIfStale();
     });
   }
 
@@ -136,8 +143,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     const { channel, timeoutMs } = this.#deps;
     if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
     this.#isFetching = true;
-    // `send` fills in the request id and the timeout.
-    channel.send(encodeShardsRequest(0, 0), FRAME.shards, META_GROUP, timeoutMs, this);
+    // The meta group stores the cluster's metadata. `send` fills in the request id and the timeout.
+    channel.send(encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0), FRAME.shards, META_GROUP, timeoutMs, this);
   }
 
   onResponse(body: Uint8Array): void {
@@ -165,6 +172,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     for (const waiter of this.#waiters) {
       if (this.isStale(waiter.callbacks.shard)) continue;
       this.#waiters.delete(waiter);
+      // `settle` stops tracking the call, and returns false if it was already rejected.
       if (this.#deps.pending.settle(waiter)) waiter.callbacks.resolve();
     }
   }
@@ -202,6 +210,7 @@ class RefreshWaiter extends Call {
     this.callbacks = callbacks;
   }
 
+  /** Called when the wait times out or is cancelled. */
   withdraw(): undefined {
     this.callbacks.unregister();
   }

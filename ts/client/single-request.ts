@@ -10,19 +10,24 @@ import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
 export interface SingleRequestOptions<T> {
   readonly frame: Uint8Array;
+  /** The `FRAME` kinds of the request and of the expected response. */
   readonly kind: number;
   readonly responseKind: number;
   /** The target Raft group. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
-  /** The group of the next shard in key order, which lets a node detect an outdated shard map. See `Channel.send`. */
+  /**
+   * The group of the shard that follows `group` in the client's shard map. A node whose own map differs rejects the
+   * request.
+   */
   readonly neighbor?: number;
   /** Describes the request in error messages. */
   readonly description: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
   /**
-   * If set, the request reads from a snapshot that exists only on the connection with this `Channel.generation`. After
-   * a reconnect it fails with ERAFT_SNAPSHOT_LOST.
+   * If set, the request may be sent only on the connection with this `Channel.generation`, which counts connections. It
+   * is for requests that read from a snapshot that the node keeps for one connection. After a reconnect they fail with
+   * ERAFT_SNAPSHOT_LOST.
    */
   readonly generation: number | undefined;
   /** An error code that is passed to the caller instead of being retried. */
@@ -78,6 +83,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   onResponse(body: Uint8Array): void {
     const value = this.options.decode(body);
     this.isInFlight = false;
+    // `settle` stops tracking the call, and returns false if it was already rejected.
     if (this.#deps.pending.settle(this)) this.#resolve(value);
     else this.options.discard?.(value);
   }
@@ -89,6 +95,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
       this.#deps.pending.reject(this, error);
       return;
     }
+    // Disconnect from a failed node, so that the retry can go to another one.
     if (isNodeFailure(error)) this.#deps.channel.fail(error);
     this.#backoff.wait(() => this.send());
   }
@@ -98,6 +105,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     if (this.options.generation !== undefined) this.#deps.pending.reject(this, snapshotLost());
   }
 
+  /** Called when the request times out or is cancelled. */
   withdraw(): undefined {
     this.#backoff.cancel();
     return undefined;
@@ -122,7 +130,7 @@ export class SingleRequests implements ChannelListener {
   send<T>(options: SingleRequestOptions<T>): Promise<T> {
     let request: SingleRequest<T> | undefined;
     const response = new Promise<T>((resolve, reject) => {
-      if (options.signal?.aborted) throw abortError(options.signal, undefined);
+      if (options.signal?.aborted) throw abortError(options.signal, /* write outcome */ undefined);
       request = new SingleRequest(this.#deps, options, resolve, reject);
       this.#pending.add(request as SingleRequest<unknown>);
       this.#deps.pending.add(request, options.signal);
@@ -135,7 +143,10 @@ export class SingleRequests implements ChannelListener {
     for (const request of [...this.#pending]) request.resume();
   }
 
-  /** Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines. */
+  /**
+   * Called when the transport has been down for a long time, and an endpoint has reported a different cluster id.
+   * Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines.
+   */
   onForeignCluster(reason: EraftError): void {
     for (const request of this.#pending) {
       if (request.options.kind === FRAME.watch) this.#deps.pending.reject(request, reason);

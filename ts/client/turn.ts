@@ -16,8 +16,8 @@ export class Turn {
   }
 
   /**
-   * Returns the current time. Once the end of the turn is scheduled, the clock is read only once and the value is
-   * cached.
+   * Returns the current time. Between `scheduleEnd` and the end of the turn, the first reading is reused, which saves
+   * reading the clock for every call of a batch.
    */
   now(): number {
     if (!this.#scheduled) return this.#clock.now();

@@ -73,19 +73,24 @@ import {
 } from './writes/call.js';
 import { RangeDeletion } from './writes/range-deletion.js';
 
-/** The components that all typed handles of one store share. */
+/** The components that a store shares with the `TypedHandle`s that its `as()` method returns. */
 export interface TypedHandleDeps extends WatchDeps {
   readonly reads: ReadRouter;
   readonly cachedReads: CachedReads | undefined;
   readonly pending: PendingCalls;
+  /** The current event-loop iteration. Its `now()` caches the time. */
   readonly turn: Turn;
   readonly clock: Clock;
   close(timeoutMs: number): Promise<void>;
 }
 
+/** For calls whose result contains no entries, and therefore no keys. */
 const NO_KEYS: readonly unknown[] = [];
 const NO_BYTES = new Uint8Array(0);
+const NO_FLAGS = 0;
+const NO_TTL = 0;
 
+/** The `resolve` function of a promise of any type. */
 type Resolve = (value: never) => void;
 type Reject = (error: unknown) => void;
 type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
@@ -103,7 +108,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     this.#codec = codec;
   }
 
-  /** Runs `executor` in a traced promise. Exceptions become rejections, so that no method throws synchronously. */
+  /**
+   * Runs `executor` in a promise, and reports the call to trace subscribers. Exceptions become rejections, so that no
+   * method throws synchronously.
+   */
   #runTraced<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
     return traced(this.#deps.traceSource, operation, key, createPromise<T>, executor);
   }
@@ -126,6 +134,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#runTraced('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
       for (const key of keys) assertBytes(key, 'key');
+      // An empty read sends nothing, but is validated like any other.
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
         this.#parseUnabortedSignal(options);
@@ -164,6 +173,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     );
   }
 
+  /** Submits a read. `resultKeys` are copies of `keys` in the caller's encoding, if the result contains entries. */
   #readKeys(
     resolve: Resolve,
     reject: Reject,
@@ -179,6 +189,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
+    // Even a stale read must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
     this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
@@ -187,6 +198,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   /** Resolves a `get` from the memory of a node in this process. Returns false if that is not possible. */
   #tryCachedRead(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
     const { cachedReads } = this.#deps;
+    // Null means a cache miss, and undefined means that the key does not exist.
     const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
     if (value !== null) resolve((value && this.#codec.value(value)) as never);
     return value !== null;
@@ -207,7 +219,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#runTraced('delete', key, (resolve, reject) => {
       assertBytes(key, 'key');
       validateWriteOptions('delete', options);
-      this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, NO_TTL, options);
     });
   }
 
@@ -216,7 +228,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       assertBytes(suffix, 'suffix');
       validateWriteOptions('append', options);
-      this.#write(resolve, reject, APPEND_DECODER, NO_KEYS, [buildCommand(COMMAND.append, 0, key, suffix, 0)], options);
+      this.#write(
+        resolve,
+        reject,
+        APPEND_DECODER,
+        NO_KEYS,
+        [buildCommand(COMMAND.append, NO_FLAGS, key, suffix)],
+        options,
+      );
     });
   }
 
@@ -240,14 +259,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
     return this.#runTraced('touch', key, (resolve, reject) => {
       assertBytes(key, 'key');
-      if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
+      if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
       this.#write(
         resolve,
         reject,
         TOUCH_DECODER,
         NO_KEYS,
-        [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)],
+        [buildCommand(COMMAND.touch, NO_FLAGS, key, NO_BYTES, ttlMs ?? NO_TTL)],
         options,
       );
     });
@@ -263,12 +282,13 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
       validateDeleteRange(options, extraArgument);
       const range = resolveRange(options);
-      if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
+      if (options.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
       const deletion = new RangeDeletion(
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
         validateFlag(options.reverse, 'reverse'),
       );
+      // No commands are passed, because `deletion` produces one for each shard of the range.
       this.#write(resolve, reject, deleteRangeResultMapper(deletion), NO_KEYS, [], options);
     });
   }
@@ -282,9 +302,16 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
-      const put = buildCommand(COMMAND.put, 0, condition.key, value, validateTtl(options));
+      const put = buildCommand(COMMAND.put, NO_FLAGS, condition.key, value, validateTtl(options));
       const keys = [this.#codec.fromCallerKey(condition.key)];
-      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(2), condition, put], options);
+      this.#write(
+        resolve,
+        reject,
+        TRANSACT_DECODER,
+        keys,
+        [transactCommand(/* partCount */ 2), condition, put],
+        options,
+      );
     });
   }
 
@@ -315,8 +342,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   /**
-   * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
-   * `ReplicatedStateMachine` uses this to store an application's commands in order.
+   * Appends `value` to a numbered sequence: atomically increments the counter at `key`, and stores `value` under the
+   * concatenation of `key` and the new count. `ReplicatedStateMachine` uses this to store an application's commands in
+   * order.
    *
    * @internal
    */
@@ -327,7 +355,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         reject,
         INCREMENT_DECODER,
         NO_KEYS,
-        [buildCommand(COMMAND.journal, 0, key, value, 0)],
+        [buildCommand(COMMAND.journal, NO_FLAGS, key, value)],
         options,
       ),
     );
@@ -343,13 +371,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: WriteOptions | undefined,
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
-    const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
+    const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : NO_FLAGS, key, value, ttlMs);
+    // The "blind" decoder is for writes whose result is only the revision.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
     else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
   }
 
-  /** Submits a write. `keys` are the keys of the entries in its result, in the caller's encoding. */
+  /** Submits a write. `resultKeys` are the keys of the entries in its result, in the caller's encoding. */
   #write(
     resolve: Resolve,
     reject: Reject,
@@ -398,7 +427,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const signal = this.#parseUnabortedSignal(options);
     const deadline = this.#computeDeadline(options);
     const frame = new Uint8Array(FRAME_HEADER_BYTES);
-    writeFrameHeader(frame, 0, FRAME.status, META_GROUP, 0, 0);
+    // The meta group stores the cluster's metadata. The request id and the timeout are filled in when the frame is
+    // sent.
+    writeFrameHeader(frame, /* offset */ 0, FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0);
     return await this.#deps.singleRequests.send({
       frame,
       kind: FRAME.status,
@@ -421,7 +452,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 }
 
-function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number: number): Command {
+/** `number` is the command's numeric argument, such as a TTL. `parts` is nonzero only in a transaction header. */
+function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number = 0): Command {
   return { kind, flags, parts: 0, key, value, number };
 }
 

@@ -212,6 +212,8 @@ export class ClusterAdmin implements Cluster {
       { type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') },
       callOptions,
     );
+    // The change has been made, so an interrupted listing must not report it as not applied. Passing no options makes
+    // that hold even if the signal is already aborted.
     return await awaitAdminChange(this.nodes(callOptions), undefined);
   }
 
@@ -219,7 +221,7 @@ export class ClusterAdmin implements Cluster {
     return await this.#changeMembers({ type: 'voters', count: validateOddCount(count) }, options);
   }
 
-  /** Sends the join request of a joining node. The node is added as a learner. */
+  /** Asks the cluster to add a new node, as a learner. */
   async join(
     joiningNode: Omit<MembershipChange & { readonly type: 'join' }, 'type'>,
     options?: CallOptions,
@@ -270,6 +272,7 @@ export class ClusterAdmin implements Cluster {
       { type: 'limits', ...validateSplitLimits(limits) },
       options,
     );
+    // The reply has only the limits that an operator has set. The others have their defaults.
     return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
   }
 
@@ -309,7 +312,9 @@ export class ClusterAdmin implements Cluster {
 
 /**
  * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
- * interrupt the wait are rethrown with the outcome `unknown`.
+ * interrupt the wait are rethrown with the outcome `unknown`: the change may or may not be applied.
+ *
+ * @param options - The options of the call. If their signal is already aborted, the request was never sent.
  */
 export async function awaitAdminChange<T>(request: Promise<T>, options: CallOptions | undefined): Promise<T> {
   const wasSent = options?.signal?.aborted !== true;
@@ -318,6 +323,7 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
   } catch (error) {
     if (!EraftError.is(error) || !wasSent) throw error;
     const { code, message, cause } = error;
+    // A read timeout would claim that nothing has changed. ERAFT_TIMEOUT has the outcome `unknown`.
     if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
     // The change itself may have revoked the caller's token and thereby closed the connection.
     if (code === 'ERAFT_UNAUTHENTICATED') throw new EraftError(code, message, { cause, outcome: 'unknown' });
@@ -330,7 +336,7 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
 }
 
 function validateId(value: number, name: string): number {
-  validateInteger(value, name, 1);
+  validateInteger(value, name, /* min */ 1);
   return value;
 }
 
@@ -348,7 +354,7 @@ function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits>
 }
 
 function validateOddCount(count: number): number {
-  validateInteger(count, 'count', 1);
+  validateInteger(count, 'count', /* min */ 1);
   if (count % 2 === 1 && count <= VOTERS_MAX) return count;
   const reason = 'an even count does not tolerate more failures than the odd count below it';
   throw new RangeError(`count must be an odd number up to ${VOTERS_MAX}, got ${count}: ${reason}`);

@@ -18,6 +18,7 @@ import type { PipelineDeps } from '../pipeline-deps.js';
 import type { SingleRequests } from '../single-request.js';
 
 export interface AdminDeps extends PipelineDeps {
+  /** Sends unbatched requests, and retries them until their deadline. */
   readonly singleRequests: SingleRequests;
   /** A clock whose timers keep the process alive. */
   readonly keepAliveClock: Clock;
@@ -59,6 +60,7 @@ async function* backupChunks(
       encodeBackupRequest({ backupId, node: nodeId, chunkIndex }),
       (body) => {
         const reply = decodeBackupReply(body);
+        // Copy the data, because `body` is valid only during this call.
         return { ...reply, data: reply.data.slice() };
       },
     );
@@ -73,8 +75,8 @@ async function* backupChunks(
       yield reply.data;
     }
   } finally {
-    // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
-    // timeout.
+    // Cancel the unfinished backup with the special chunk index END_OF_BACKUP, without waiting. If the request is lost,
+    // the node releases the backup after a timeout.
     if (!isComplete && nodeId !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
   }
 }
@@ -90,6 +92,7 @@ export async function compactAllNodes(
   const send = createAdminSender(deps, options);
   const jobId = randomJobId(deps);
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
+    // The first request starts the compaction. Repeating it with the same job id polls the progress.
     const request = encodeCompactRequest(jobId);
     const results = await send(
       'the compaction request',

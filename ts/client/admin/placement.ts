@@ -30,15 +30,21 @@ export interface ShardInfo {
   readonly wanted: readonly number[];
   /** The preferred leader requested with `Cluster.lead`, or `null` if there is none. */
   readonly wantedLeader: number | null;
-  /** The split that created this shard. `null` if the store has never been split. */
+  /** The split that created this shard. `null` if no split did. */
   readonly origin: ShardOrigin | null;
 }
 
-/** The shards of a cluster and their placement. Every change creates a new configuration with the next number. */
+/**
+ * The shards of a cluster and their placement; not a Raft configuration. Every change creates a new configuration with
+ * the next number.
+ */
 export interface Configuration {
-  /** The configuration's sequence number. Zero if the store has never been split. */
+  /** The configuration's sequence number. Zero if the cluster has never split a shard. */
   readonly number: number;
-  /** The shards in key order. In an earlier configuration, `leader` is always `null` and `bytes` is 0. */
+  /**
+   * The shards in key order. In a past configuration, as returned by `Cluster.shards({ at })`, `leader` is always
+   * `null` and `bytes` is 0.
+   */
   readonly shards: readonly ShardInfo[];
 }
 
@@ -53,7 +59,12 @@ function shardFromWire(wire: WireShardInfo): ShardInfo {
     start: decodeBase64(start),
     end: end === '' ? undefined : decodeBase64(end),
     nodes: [...nodes].sort((a, b) => a - b),
-    ...{ learners, leader: leader === 0 ? null : leader, bytes, pinned, wanted, wantedLeader },
+    learners,
+    leader: leader === 0 ? null : leader,
+    bytes,
+    pinned,
+    wanted,
+    wantedLeader,
     origin: wire.origin ?? null,
   };
 }
@@ -63,8 +74,8 @@ function decodeBase64(base64: string): OwnedBytes {
 }
 
 /**
- * Checks whether a move would leave a shard with too few replicas to survive the loss of a node. The CLI and the HTTP
- * API require confirmation for such a move.
+ * Checks whether a move would reduce a shard's replicas to fewer than the three that survive the loss of a node. The
+ * CLI and the HTTP API require confirmation for such a move.
  *
  * @param targetNodes - The target node ids, without duplicates.
  * @returns The warning, or an empty string if the move needs no confirmation.

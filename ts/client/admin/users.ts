@@ -147,6 +147,7 @@ export class UserAdmin implements Users {
     return await this.#request({ type: 'whoami' }, options);
   }
 
+  /** Makes a change, and returns the user's state after it, or undefined if the user no longer exists. */
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
     // `change` is a random id, which lets the cluster recognize a retry of this change.
     const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
@@ -154,7 +155,8 @@ export class UserAdmin implements Users {
   }
 
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
-    const frame = encodeJson(request, FRAME.users, META_GROUP, 0);
+    // Users are stored in the meta group, the Raft group for the cluster's metadata. The request id is set later.
+    const frame = encodeJson(request, FRAME.users, META_GROUP, /* request id */ 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
     return createAdminSender(this.#deps, options)(
       'the user management request',
@@ -166,6 +168,7 @@ export class UserAdmin implements Users {
   }
 }
 
+/** Reports that the response lacks the user or token that was just written, because a concurrent change removed it. */
 function throwSuperseded(): never {
   throw new EraftError(
     'ERAFT_OUTCOME_UNKNOWN',

@@ -1,18 +1,21 @@
-// The fast path for `get` in an embedded store: a synchronous read from the local node's memory. Its use is limited per
-// *turn*, which is one iteration of the event loop.
+// The fast path for `get` in an embedded store: a synchronous read from the local node's memory. Other reads take the
+// *batched path*: they are collected and sent together at the end of the *turn*, which is one iteration of the event
+// loop.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import type { ReadMode } from '../options.js';
 
-/** Returns the value, undefined if the key does not exist, or null if the read must take the normal path. */
+/**
+ * Returns the value, undefined if the key does not exist, or null for a *miss*: the read must take the batched path.
+ */
 export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnedBytes | undefined | null;
 
 /** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
 const BUDGET_PER_TURN = 1_024;
 /**
- * If this many gets took the batched path in one turn, the next turn uses no cached reads. A large batch is cheaper,
- * because its memory accesses overlap.
+ * If this many gets took the batched path in one turn, the next turn uses no cached reads. A large batch is cheaper per
+ * key, because the CPU can wait for the memory accesses of several keys at once.
  */
 const BATCH_THRESHOLD = 256;
 
@@ -20,8 +23,8 @@ const BATCH_THRESHOLD = 256;
  * Decides when a `get` may use a cached read.
  *
  * An already resolved promise does not yield to timers or I/O, so a loop that polls a key could starve the key's
- * writer. Once the budget is spent, reads therefore take the normal path until the turn ends. They also do so after a
- * miss, because more misses are likely, and while there are enough concurrent reads to fill batches.
+ * writer. Once the budget is spent, reads therefore take the batched path until the turn ends. The budget is also set
+ * to zero after a miss, because more misses are likely, and while there are enough concurrent reads to fill batches.
  */
 export class CachedReads {
   readonly #read: ReadCached;
@@ -35,6 +38,8 @@ export class CachedReads {
 
   get(key: Bytes, { consistency, minRevision }: ReadMode): ReturnType<ReadCached> {
     const isLinearizable = consistency === CONSISTENCY.linearizable;
+    // A cached read cannot check `minRevision`. A linearizable read needs no check, because it sees the latest
+    // revision.
     if (this.#budget <= 0 || (minRevision > 0 && !isLinearizable)) {
       this.#bypassed++;
       return null;

@@ -10,6 +10,7 @@ export interface ReadLocation {
   readonly lastError: EraftError | undefined;
 }
 
+/** The results of get, getEntry, getMany and has, respectively. An *entry* is a key with its value and revision. */
 export type ReadResultKind = 'value' | 'entry' | 'entries' | 'existence';
 
 /** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
@@ -40,6 +41,7 @@ export class ReadCall extends Call {
     this.keyCount = keyCount;
   }
 
+  /** Called when the read times out or is aborted. Returns undefined, because only writes have an outcome to report. */
   withdraw(): undefined {
     return undefined; // The keys stay in the batch, and their results are discarded.
   }
@@ -63,7 +65,10 @@ export class ReadCall extends Call {
     return { key, value: this.codec.value(entries.copyValue()), revision: entries.revision };
   }
 
-  /** Resolves the promise. Call it only after `PendingCalls.settle` has returned true. */
+  /**
+   * Resolves the promise. Call it only after `PendingCalls.settle` has returned true, which shows that the call was
+   * still pending.
+   */
   resolve(value: unknown): void {
     this.#resolve(value as never);
   }
@@ -82,8 +87,9 @@ export function readTimeoutError(description: string, cause: EraftError | undefi
 }
 
 /**
- * Returns true if a read should be resent to the same group. Reads have no side effects, so all transient errors and
- * node failures qualify. A stale route does not: the router must find the new shard first.
+ * Returns true if a read should be resent to the same Raft group. Reads have no side effects, so all transient errors
+ * and node failures qualify. Two errors do not: the snapshot that the read uses is gone, or the shard has split and the
+ * read must be routed again.
  */
 export function isRetryableRead(error: EraftError): boolean {
   if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_WRONG_SHARD') return false;

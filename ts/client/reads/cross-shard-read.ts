@@ -11,11 +11,13 @@ import { type ReadParams, responseTooLarge } from './pipeline.js';
 /** The result of one round, in the order of the call's keys. */
 export interface RoundResult {
   /**
-   * For an existing key, its revision. For a missing key, its negated absence token, a number that changes whenever the
-   * key may have been written. Zero if there is no version to compare.
+   * For an existing key, its revision. For a missing key, the node sends an *absence token* in place of the revision: a
+   * number that changes whenever the key may have been written. It is stored negated, so that it never equals a
+   * revision. Zero if the node sent no token.
    */
   readonly versions: number[];
   readonly values: (OwnedBytes | undefined)[];
+  /** The total size of the values. */
   bytes: number;
 }
 
@@ -45,6 +47,7 @@ export class ShardReadCall extends ReadCall {
     resolve: () => void,
     reject: (error: unknown) => void,
   ) {
+    // `keyIndexes` stands in for the keys, which only the overridden `decodeResult` would read.
     super(parent.deadline, resolve, reject, 'entries', parent.codec, keyIndexes, keyIndexes.length);
     this.#keyIndexes = keyIndexes;
     this.#result = result;
@@ -64,7 +67,10 @@ export class ShardReadCall extends ReadCall {
 export class CrossShardRead implements ReadLocation {
   readonly call: ReadCall;
   readonly keys: readonly Uint8Array[];
-  /** The error of the last failed attempt to open a cross-shard snapshot. */
+  /**
+   * The error of the last failed attempt to open a cross-shard snapshot, the point-in-time view that is the fallback if
+   * rounds keep disagreeing.
+   */
   snapshotError: EraftError | undefined;
   readonly #deps: CrossShardReadDeps;
   #shardCalls: ShardReadCall[] = [];
@@ -93,6 +99,7 @@ export class CrossShardRead implements ReadLocation {
     const keysByGroup = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
     for (const [keyIndex, key] of this.keys.entries()) {
       const shard = shardMap.shardForKey(key);
+      // Only a snapshot's shard map can lack a key.
       if (shard === undefined) return Promise.resolve(undefined);
       const shardKeys = keysByGroup.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
       keysByGroup.set(shard.group, shardKeys);
@@ -109,6 +116,7 @@ export class CrossShardRead implements ReadLocation {
     return new Promise((resolve, reject) => {
       let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
+        // Abandon the other reads: `settle` marks them as done without resolving or rejecting them.
         for (const shardCall of shardCalls) pending.settle(shardCall);
         if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
         else reject(error);
@@ -140,4 +148,5 @@ export class CrossShardRead implements ReadLocation {
   }
 }
 
+/** The errors after which a round is repeated instead of failing the call. */
 const RESTART_ROUND_CODES = ['ERAFT_WRONG_SHARD', 'ERAFT_SNAPSHOT_LOST'];

@@ -1,6 +1,9 @@
 // Implements getMany across shards with a double collect (Afek et al., 1993): the keys are read in rounds until two
-// consecutive rounds return the same versions. If the keys change too often, they are read from a cross-shard snapshot
-// instead: a point-in-time view of several shards, which briefly pauses their writes while it is taken.
+// consecutive rounds return the same versions. A key's *version* is its revision or, if the key is missing, an *absence
+// token*: a number that changes whenever the key may have been written.
+//
+// If the keys change too often, they are read from a cross-shard snapshot instead: a point-in-time view of several
+// shards, which briefly pauses their writes while it is taken.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -29,7 +32,7 @@ const LATER_ROUND_PARAMS: ReadParams = {
 };
 /** The number of failed comparisons after which a call falls back to a snapshot. */
 const COMPARISONS_MAX = 3;
-/** If rounds take longer than this, fall back to a snapshot without further comparisons. */
+/** Once a call has run for this long, it falls back to a snapshot after any failed comparison. */
 const COMPARING_MS_MAX = 200;
 /**
  * The timeout for opening a snapshot that all waiting calls share. It bounds how long one unavailable shard delays
@@ -37,8 +40,9 @@ const COMPARING_MS_MAX = 200;
  */
 const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
 /**
- * For this long after a snapshot has failed to open, only calls for the same set of shards share a snapshot. The same
- * value is the timeout for opening those snapshots, because giving up early on a busy cluster would waste them.
+ * For this long after a snapshot has failed to open, only calls for the same set of shards share a snapshot. This is
+ * also the timeout for opening such a separate snapshot. It is longer than the shared timeout, because on a busy
+ * cluster a snapshot that is abandoned early has paused writes for nothing.
  */
 const SEPARATE_SNAPSHOTS_MS = 10_000;
 /** Used in place of a `shardSet` for the snapshot that all waiting calls share. */
@@ -59,8 +63,8 @@ export class CrossShardReads {
   readonly #singleRequests: SingleRequests;
   readonly #versionCache = new VersionCache();
   /**
-   * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before it started, which
-   * might miss earlier writes.
+   * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before the call started,
+   * because that snapshot might miss writes that completed in between.
    */
   #waiters: SnapshotWaiter[] = [];
   /** The shard sets for which a snapshot is being opened. */
@@ -126,7 +130,7 @@ export class CrossShardReads {
 
   /**
    * Opens one snapshot at a time for all waiting calls or, after a failure, one per set of shards. Called at the end of
-   * a turn.
+   * an event-loop turn.
    */
   flush(): void {
     if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
@@ -170,6 +174,7 @@ export class CrossShardReads {
       this.#openingSnapshots.delete(shardSet);
       turn.scheduleEnd();
     }
+    // At this consistency level, the `minRevision` field carries the snapshot's id.
     const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };
     const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
       read.call.isSettled ? resolve(undefined) : read.readRound(snapshot, params).then(resolve, reject);
@@ -179,7 +184,8 @@ export class CrossShardReads {
 
   /**
    * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
-   * to read a wider range. Each range ends at its key followed by a zero byte.
+   * to read a wider range. The exclusive end of each range is its key followed by a zero byte, with which
+   * `Buffer.concat` pads.
    */
   #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
     const keyByGroup = new Map<number, Uint8Array>();
@@ -189,6 +195,7 @@ export class CrossShardReads {
   }
 }
 
+/** Version 0 means that the node sent no absence token for a missing key, so it never matches. */
 function versionsMatch(a: readonly number[], b: readonly number[]): boolean {
   return a.every((version, i) => version !== 0 && version === b[i]);
 }

@@ -45,11 +45,13 @@ export class CrossShardSnapshotHandle {
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
-    // A `neighbor` of 0 stops nodes from rejecting requests after a split: the snapshot keeps its original ranges.
+    // A request normally names its shard's `neighbor`, the next shard in key order, so that nodes can reject it if the
+    // shard has split. A snapshot keeps its original ranges after a split, so 0 disables that check.
     this.#shards = shards.map((entry) => ({
       ...entry,
       shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },
     }));
+    // Keep the client from switching to another node while the snapshot is open.
     this.#unpin = channel.pinConnection();
   }
 
@@ -69,8 +71,10 @@ export class CrossShardSnapshotHandle {
       description: 'the request for a cross-shard snapshot',
       deadline: options.deadline,
       signal: options.signal,
+      // The request is not tied to a connection, so it may be retried after a reconnect.
       generation: undefined,
       decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.isShortLived),
+      // Called if the response arrives after a timeout or abort.
       discard: (snapshot) => snapshot.close(),
     });
   }
@@ -89,6 +93,7 @@ export class CrossShardSnapshotHandle {
    */
   firstShardOf({ first, end }: Range, reverse: boolean): Shard | undefined {
     if (!reverse) return this.shardForKey(first);
+    // An empty `end` means that the range has no upper bound.
     return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
   }
 
@@ -101,8 +106,9 @@ export class CrossShardSnapshotHandle {
       channel.send(
         encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#isShortLived }),
         FRAME.crossShardSnapshot,
+        // Requests that are not for one shard are addressed to the group that stores the cluster's metadata.
         META_GROUP,
-        // The timeout in milliseconds.
+        // The timeout in milliseconds. It is minimal, because the response is ignored.
         1,
         ignoreResponse(FRAME.crossShardSnapshotReply),
       );

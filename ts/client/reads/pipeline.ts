@@ -55,6 +55,7 @@ export interface ReadBacklog {
 /** The pipeline's interface to the router. */
 export interface ReadPipelineOwner {
   readonly backlog: ReadBacklog;
+  /** The limit on frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
   /** Returns reads to the router because their shard has split. */
   onStaleRoute(shard: Shard, reads: readonly UnbatchedRead[]): void;
@@ -62,7 +63,7 @@ export interface ReadPipelineOwner {
 
 /** A batch that has not been sent yet and still accepts reads. */
 interface OpenBatch {
-  /** The shard descriptor with which the reads were routed. */
+  /** The shard's key range and group, as the client knew them when it routed the reads. */
   readonly shard: Shard;
   readonly params: ReadParams;
   readonly scratch: ReadKeyBuffer;
@@ -122,8 +123,8 @@ export class ReadPipeline implements ReadLocation {
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
   /**
-   * The sent batches without a response. An array, because there are few, and a Set would delay their garbage
-   * collection (see base/number-map.ts).
+   * The sent batches without a response. There are few, so this is an array: V8's Set can keep deleted elements
+   * reachable and so delay their garbage collection (see base/number-map.ts).
    */
   readonly #sentBatches: ReadBatch[] = [];
   #lastError: EraftError | undefined;
@@ -164,6 +165,8 @@ export class ReadPipeline implements ReadLocation {
   #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
     for (let i = this.#openBatches.length - 1; i >= 0; i--) {
       const openBatch = this.#openBatches[i];
+      // `neighbor`, the next shard in key order, changes with each split. Nodes use it to reject reads that were routed
+      // with an outdated map, so reads from before and after a split must not share a batch.
       if (openBatch?.shard.neighbor === shard.neighbor && sameParams(openBatch.params, params)) return openBatch;
     }
     return this.#startBatch(shard, params);
@@ -181,6 +184,7 @@ export class ReadPipeline implements ReadLocation {
     const { keyBytesMax } = this.#deps.channel.limits;
     try {
       for (const key of keys) {
+        // An oversized key is not copied. `add` returns the key's encoded size.
         const bytes = key.length > keyBytesMax ? key.length : scratch.add(key);
         if (bytes > keyBytesMax) throw keyTooLarge(bytes, keyBytesMax);
         if (bytes === 0) throw keyEmpty();
@@ -227,6 +231,7 @@ export class ReadPipeline implements ReadLocation {
     this.#quota.release(batch.frame.length);
   }
 
+  /** Builds the batch's frame and registers it as sent. Returns undefined if none of its calls is still pending. */
   #seal(openBatch: OpenBatch): ReadBatch | undefined {
     const { params, scratch, calls } = openBatch;
     const { backlog } = this.#owner;
@@ -287,6 +292,7 @@ export class ReadPipeline implements ReadLocation {
       this.#deps.pending.reject(call, error);
       return;
     }
+    // `pending.settle` only marks the call as settled, and returns true if it was still pending.
     if (this.#deps.pending.settle(call)) call.resolve(value);
   }
 
@@ -302,6 +308,7 @@ export class ReadPipeline implements ReadLocation {
     for (const call of batch.calls) {
       const start = index;
       index += call.keyCount;
+      // The total size of the call's values, or 0 if none of them was omitted.
       const bytes = entries.peekOmittedBytes(call.keyCount);
       if (bytes === 0 || call.isSettled) {
         this.#settle(call, entries);
@@ -332,6 +339,7 @@ export class ReadPipeline implements ReadLocation {
     }
     this.#lastError = error;
     const isStale = batch.params.consistency === CONSISTENCY.stale;
+    // No return: this error is retryable, so the backoff below sends the new batches.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || isStale)) this.#splitBlockedBatch(batch);
     if (isRetryableRead(error)) {
       if (isNodeFailure(error)) this.#deps.channel.fail(error);
@@ -345,8 +353,8 @@ export class ReadPipeline implements ReadLocation {
 
   /**
    * Splits a batch into up to eight smaller ones after a cross-shard transaction has locked one of its keys, so that
-   * unaffected reads can proceed. A single blocked stale read is retried as linearizable, because only then does the
-   * leader hold it until the key is unlocked.
+   * unaffected reads can proceed. If the batch is a single read that allows stale data, it is retried as linearizable:
+   * the leader delays a linearizable read until the key is unlocked, instead of rejecting it.
    */
   #splitBlockedBatch(batch: ReadBatch): void {
     this.#removeBatch(batch);
@@ -364,6 +372,7 @@ export class ReadPipeline implements ReadLocation {
     this.#backoff.reset();
   }
 
+  /** Called when the transport has ended permanently. */
   onEnded(): void {
     this.#backoff.cancel();
   }

@@ -22,8 +22,12 @@ import {
   type UnbatchedRead,
 } from './pipeline.js';
 
+/** Limits on the reads that have not been sent yet. */
 export interface ReadLimits {
-  /** The maximum number of unsent keys. Further reads are rejected with ERAFT_OVERLOADED. */
+  /**
+   * The maximum number of unsent keys, from the client option `queueCommandsMax`. Further reads are rejected with
+   * ERAFT_OVERLOADED.
+   */
   readonly queueKeysMax: number;
   readonly queueBytesMax: number;
 }
@@ -53,7 +57,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     this.#pipelines = new PipelinePool(({ group }) => new ReadPipeline(deps, this, group));
     this.inflight = new InflightLimiter(
       () => channel.limits.inflightBatchesMax,
-      () => shardMap.onlyShard === undefined,
+      /* hasSeveralGroups */ () => shardMap.onlyShard === undefined,
     );
     this.#crossShard = new CrossShardReads(deps, shardMap, singleRequests, (...read) => this.#submitTo(...read));
     shardMap.onChange(() => this.#onShardMapChanged());
@@ -101,13 +105,19 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
       call,
       keys,
       params,
-      2 * queuedKeys >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax,
+      /* isQueueHalfFull */ 2 * queuedKeys >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax,
     );
     this.#deps.pending.add(call, signal);
     this.#deps.turn.scheduleEnd();
   }
 
-  /** Adds a read to its shard's pipeline. @throws EraftError if the pipeline rejects it. */
+  /**
+   * Adds a read to its shard's pipeline.
+   *
+   * @param isQueueHalfFull - If true, `admit` rejects a read for a shard that has stopped responding, which keeps the
+   *   other half of the queue for other shards.
+   * @throws EraftError if the read is rejected.
+   */
   #enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, isQueueHalfFull = false): void {
     const pipeline = this.#pipelines.getOrCreate(shard);
     if (this.#shardMap.onlyShard === undefined)
@@ -115,6 +125,10 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     pipeline.enqueue(shard, call, keys, params);
   }
 
+  /**
+   * Reroutes reads that `shard` rejected. If the map still has that shard unchanged, the reads wait until `markStale`
+   * has fetched a newer map.
+   */
   onStaleRoute(shard: Shard, reads: readonly UnbatchedRead[]): void {
     if (this.#shardMap.isCurrent(shard)) {
       this.#misrouted = this.#misrouted.filter((misrouted) => misrouted.reads.some(({ call }) => !call.isSettled));
@@ -149,11 +163,13 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     this.#pipelines.flush(this.#canSend);
   }
 
+  /** Called when the transport has connected. */
   onUp(): void {
     for (const pipeline of this.#pipelines.all()) pipeline.onUp();
     this.#deps.turn.scheduleEnd();
   }
 
+  /** Called when the transport has ended permanently. */
   onEnded(): void {
     for (const pipeline of this.#pipelines.all()) pipeline.onEnded();
   }

@@ -44,6 +44,7 @@ const PAGE_REQUEST = 'the request for a scan page';
 export interface ScanDeps {
   readonly traceSource: TraceSource;
   readonly channel: Channel;
+  /** Sends and retries unbatched requests. */
   readonly singleRequests: SingleRequests;
   readonly shardMap: ClientShardMap;
   /** The clock for computing deadlines. */
@@ -80,7 +81,7 @@ const OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'pageBytes', 'keysOnly', 's
 
 function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): ScanPlan {
   validateOptionNames('scan', options, OPTION_NAMES);
-  if (options?.limit !== undefined) validateInteger(options.limit, 'limit', 0);
+  if (options?.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
   const pageBytes = options?.pageBytes ?? PAGE_BYTES_DEFAULT;
   validateInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);
   const mode = resolveReadMode(options);
@@ -106,7 +107,7 @@ async function* scanPages<K, V>(
 ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
   const plan = parseScanOptions(options, deps.timeoutMs);
   const { reverse } = plan;
-  // Group 0 does not exist, so `lastPage` does not constrain the first page.
+  // No Raft group has id 0, so this `lastPage` does not constrain the first page.
   const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
   let unpin: (() => void) | undefined;
   const release = (): void => {
@@ -122,11 +123,12 @@ async function* scanPages<K, V>(
   try {
     while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
       const fetchNext = (): Promise<FetchedPage<K, V>> => fetchPage(deps, codec, plan, state);
-      const { page, shard, generation } = await traced(deps.traceSource, 'scan', undefined, fetchNext);
+      const { page, shard, generation } = await traced(deps.traceSource, 'scan', /* key */ undefined, fetchNext);
       const { entries, lastKey, hasMore } = page;
       const { range, crossShardSnapshot } = state;
       const holdsSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
       state.readSnapshot = holdsSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
+      // Keep the client from switching to another node while the snapshot is open.
       if (holdsSnapshot) unpin ??= deps.channel.pinConnection();
       state.limitLeft -= entries.length;
       state.lastPage = { group: shard.group, revision: page.revision };
@@ -152,8 +154,8 @@ interface LastPage {
 }
 
 /**
- * A read snapshot on a node. It is tied to the connection that `generation` identifies (see `Channel.generation`), and
- * to the shard's range at the time when it was opened.
+ * A read snapshot on a node, or one shard's part of a cross-shard snapshot. It is tied to the shard's range at the time
+ * when it was opened, and to one connection: `generation` counts the client's reconnects.
  */
 interface ReadSnapshot {
   readonly id: number;
@@ -173,6 +175,7 @@ interface ScanState {
   crossShardSnapshot?: CrossShardSnapshotHandle | undefined;
 }
 
+/** Returns the part of a cross-shard snapshot in which the scan of `range` continues. */
 function readSnapshotIn(crossShardSnapshot: CrossShardSnapshotHandle, range: Range, reverse: boolean): ReadSnapshot {
   const shard = crossShardSnapshot.firstShardOf(range, reverse);
   if (shard === undefined) throw malformed('cross-shard snapshot that does not cover the requested range');
@@ -187,7 +190,7 @@ interface FetchedPage<K, V> {
 
 /**
  * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
- * needed, and follows splits.
+ * needed. If the shard has split, retries with a newer shard map.
  */
 async function fetchPage<K, V>(
   deps: ScanDeps,
@@ -268,9 +271,11 @@ async function fetchPageFromShard<K, V>(
     kind: FRAME.scan,
     responseKind: FRAME.scanPage,
     group: shard.group,
-    // A snapshot keeps its range after a split. Zero stops nodes from rejecting the request because of one.
+    // Nodes use `neighbor`, the next shard in key order, to reject a request if its shard has split. A snapshot keeps
+    // its range after a split, so 0 disables that check.
     neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
     description: PAGE_REQUEST,
+    // `fetchPage` handles this error, by switching to a linearizable read.
     noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
     deadline,
     signal: plan.signal,
@@ -313,10 +318,10 @@ function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<Own
 function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
   if (!channel.isUp || channel.generation !== generation) return;
   channel.send(
-    encodeCloseReadSnapshot(id, shard.group, 0),
+    encodeCloseReadSnapshot(id, shard.group, /* requestId, set by `send` */ 0),
     FRAME.closeReadSnapshot,
     shard.group,
-    // The timeout in milliseconds.
+    // The timeout in milliseconds. It is minimal, because the response is ignored.
     1,
     ignoreResponse(FRAME.readSnapshotClosed),
   );

@@ -4,8 +4,9 @@ const KEYS_MAX = 4_096;
 const KEY_BYTES_MAX = 256;
 
 /**
- * Caches the key versions that recent cross-shard getMany calls returned. Such a call reads its keys twice and compares
- * the versions (see cross-shard-reads.ts); cached versions replace the first of these reads.
+ * Caches the key versions that recent cross-shard getMany calls returned. A version is a number that changes whenever
+ * the key is written. Such a call reads its keys twice and compares the versions (see cross-shard-reads.ts); cached
+ * versions replace the first of these reads. An outdated version only causes another read.
  */
 export class VersionCache {
   readonly #versions = new Map<string, number>();

@@ -6,6 +6,7 @@ import { WebSocketProtocolError } from './message-reader.js';
 export const RESPONSE_BYTES_MAX = 16 * 1024;
 export const HEADERS_END = '\r\n\r\n';
 
+/** The constant that RFC 6455 appends to the key to compute Sec-WebSocket-Accept. */
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
 /** @param key - The Sec-WebSocket-Key: 16 random bytes in base64. */
@@ -51,7 +52,7 @@ export function validateUpgradeResponse(head: string, body: string, key: string)
   const [status = '', ...lines] = head.split('\r\n');
   const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
   if (code === undefined) throw invalidHandshake('the response is not HTTP');
-  // A node gives its reason in one line of text. Drop any other body, such as a proxy's HTML error page.
+  // A node gives its reason in one short line of text. Drop any other body, such as a proxy's HTML error page.
   if (code !== '101')
     throw new HandshakeRejectedError(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
   const headers = new Map<string, string>();

@@ -68,7 +68,7 @@ export class LeaderConnections {
   }
 
   /**
-   * Fails the connection whose frame is being dispatched.
+   * Called when a frame that is being delivered shows that its node has failed. Fails that frame's connection.
    *
    * @returns False if that frame did not come from a leader connection.
    */
@@ -91,7 +91,8 @@ export class LeaderConnections {
     const existing = this.#connections.get(address);
     if (existing !== undefined || this.#connections.size >= CONNECTIONS_MAX) return existing;
     const deliver = (frame: Uint8Array, isLeader: boolean): void => {
-      if (!isLeader) this.#leaders.delete(readFrameHeader(frame).group); // A later leader hint replaces this stale entry.
+      // The next response that names the group's leader restores the entry.
+      if (!isLeader) this.#leaders.delete(readFrameHeader(frame).group);
       this.#dispatching = connection;
       try {
         this.#options.onFrame(frame);
@@ -117,6 +118,7 @@ class LeaderConnection {
   readonly #backoff: Backoff;
   readonly #unanswered = new NumberMap<true>();
   #socket: NodeSocket | undefined;
+  /** True if `send` was called since the last idle check. */
   #wasUsed = true;
   #timer: Timer | undefined;
 
@@ -137,6 +139,7 @@ class LeaderConnection {
     this.#wasUsed = true;
     if (this.#backoff.isWaiting) return false;
     if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
+    // `welcome` is the node's handshake response.
     if (this.#socket?.welcome === undefined) return false;
     this.#unanswered.add(requestId, true);
     this.#socket.send(frame);
@@ -186,7 +189,8 @@ class LeaderConnection {
     this.#deliver(frame, isLeader);
     if (socket !== this.#socket) return; // Delivering the frame failed this connection.
     this.#unanswered.remove(readFrameHeader(frame).request);
-    // After an error, use the main connection for a while; its node may have newer routing information.
+    // After any other error, start a backoff with no action. Until it ends, `send` leaves requests to the main
+    // connection, whose node may have newer routing information.
     if (code !== undefined && isLeader) this.#backoff.wait(() => undefined);
   }
 

@@ -121,6 +121,7 @@ export class MessageReader {
     this.#final = (firstByte & FINAL) !== 0;
     this.#opcode = firstByte & 0x0f;
     this.#headerBytes = 2;
+    // The mask bit need not be cleared: a masked frame is rejected below.
     let length = secondByte;
     // 126 and 127 mean that a 16-bit or 64-bit length follows.
     if (secondByte === 126) {

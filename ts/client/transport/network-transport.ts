@@ -33,8 +33,10 @@ export interface NetworkTransportOptions {
   readonly endpoints: readonly string[];
   /** The expected cluster id. If empty, the id of the first node that responds is adopted. */
   readonly cluster: string;
+  /** The client's name, for the node's log. */
   readonly name: string;
   readonly connectTimeoutMs: number;
+  /** A node is pinged after this long without traffic, and disconnected if the same time passes again. */
   readonly silenceMs: number;
   readonly clock: Clock;
   readonly random: Random;
@@ -44,6 +46,7 @@ export interface NetworkTransportOptions {
 
 /** Receives the connection changes from which `Client` derives its public state and events. */
 export interface ConnectionListener {
+  /** `welcome` is the node's handshake response. */
   onConnected(welcome: Welcome, address: string): void;
   onDisconnected(reason: EraftError): void;
   /** An attempt to connect to `address` has failed. */
@@ -51,7 +54,10 @@ export interface ConnectionListener {
   onLeader(newLeader: Leader): void;
   /** The client's cluster has been replaced by another one. No further events follow. */
   onEnded(): void;
-  /** A full round has failed with errors that retrying cannot fix. */
+  /**
+   * A full round has ended with errors that retrying cannot fix, such as rejected credentials. The transport still
+   * retries.
+   */
   onPermanentFailure(reason: EraftError): void;
 }
 
@@ -75,8 +81,9 @@ const FOLLOW_INTERVAL_MS = 100;
 const FOLLOW_JITTER_MS = 200;
 
 /**
- * How long the cluster must be unreachable before an endpoint of another cluster is reported. A restart normally
- * finishes sooner, so one misconfigured endpoint does not end watches at every short outage.
+ * How long the client's cluster must be unreachable before the transport reports that an endpoint belongs to another
+ * (*foreign*) cluster. That report ends all watches. A restart normally finishes sooner, so one misconfigured endpoint
+ * does not end them at every short outage.
  */
 const FOREIGN_CLUSTER_MS = 10_000;
 
@@ -109,15 +116,19 @@ export class NetworkTransport implements ClientTransport {
   #authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
   readonly #foreignEndpoints = new Map<string, EraftError>();
+  /** The time at which the last connection was established. -Infinity if there has been none. */
   #connectedAt = Number.NEGATIVE_INFINITY;
-  /** The time at which the last connection was lost. */
+  /** The time at which the last connection was lost. Infinity until that first happens. */
   #disconnectedAt = Number.POSITIVE_INFINITY;
   /** True if the previous connection lasted less than `STABLE_CONNECTION_MS`. */
   #wasShortLived = false;
   #followTimer: Timer | undefined;
   /** The earliest time at which a leader may be dialled. */
   #followNotBefore = Number.NEGATIVE_INFINITY;
-  /** The number of active `pinConnection` calls, from read snapshots and administrative requests. */
+  /**
+   * The number of active `pinConnection` calls. Each keeps the client on its current node, which holds state for it,
+   * such as a scan's snapshot.
+   */
   #pinCount = 0;
   /** True if the connected node was removed from the cluster, and so cannot serve requests. */
   #isNodeRemoved = false;
@@ -133,6 +144,7 @@ export class NetworkTransport implements ClientTransport {
     this.#backoff = new Backoff(options.clock, options.random, { initialMs: 50, maxMs: 2_000 });
     this.#leaderConnections = new LeaderConnections({
       ...options,
+      // With `direct`, a node rejects requests for groups that it does not lead, instead of forwarding them.
       dial: (address, events) => this.#createSocket(address, events, FEATURE.direct),
       onFrame: (frame) => this.#events?.onFrame(frame),
       onLost: (requests, reason) => this.#events?.onRequestsLost(requests, reason),
@@ -154,6 +166,7 @@ export class NetworkTransport implements ClientTransport {
     if (!this.#leaderConnections.send(frame, this.#mainSocket?.welcome?.node)) this.#mainSocket?.send(frame);
   }
 
+  /** Fails the connection whose frame is being delivered, and otherwise the main connection. */
   fail(reason: EraftError): void {
     if (!this.#leaderConnections.fail(reason)) this.#mainSocket?.fail(reason);
   }
@@ -162,6 +175,9 @@ export class NetworkTransport implements ClientTransport {
     this.#leaderConnections.setShardLeader(group, leader);
   }
 
+  /**
+   * Records the addresses that a node reported. If its list may be incomplete, previously discovered ones are kept too.
+   */
   updateEndpoints(endpoints: string, isComplete: boolean): void {
     const configured = this.#options.endpoints;
     const reported = endpoints.split(',').filter((address) => isEndpoint(address) && !configured.includes(address));
@@ -169,6 +185,10 @@ export class NetworkTransport implements ClientTransport {
     this.#endpoints = [...configured, ...new Set([...reported, ...previouslyKnown].slice(0, DISCOVERED_ENDPOINTS_MAX))];
   }
 
+  /**
+   * Records the leader and switches to it. `removed` means that the connected node, not the leader, was removed from
+   * the cluster.
+   */
   followLeader({ id, address, removed = false }: Leader): void {
     const leader = { id, address };
     if (removed) this.#isNodeRemoved = true;
@@ -331,7 +351,7 @@ export class NetworkTransport implements ClientTransport {
     if (socket !== this.#diallingSocket) return;
     this.#diallingSocket = undefined;
     if (this.#mainSocket !== undefined) {
-      // Keep the current connection, unless the leader has changed again.
+      // A switch to another node has failed. Keep the current connection, unless the leader has changed again.
       if (this.#leader?.address !== socket.address) this.#switchToLeader();
       else if (this.#isNodeRemoved) this.reportNoLeader(); // A removed node may never report another leader, so search for one.
       return;
@@ -341,6 +361,7 @@ export class NetworkTransport implements ClientTransport {
     if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
     this.#listener.onConnectFailed(reason, socket.address);
     this.#events?.onDown(reason);
+    // A round dials all known endpoints, but the checks after it use only these configured ones.
     const { endpoints } = this.#options;
     if (this.#attempts < this.#endpoints.length) {
       this.#dialNext();
@@ -365,7 +386,8 @@ export class NetworkTransport implements ClientTransport {
    * only be down.
    */
   #reportForeignCluster(cause: EraftError): void {
-    this.#events?.onDown(cause); // This error is more informative than those of the unreachable endpoints.
+    // Report `cause` last, because it is more informative than the errors of the unreachable endpoints.
+    this.#events?.onDown(cause);
     if (this.#options.clock.now() - this.#disconnectedAt < FOREIGN_CLUSTER_MS) return;
     const message =
       `no node of this client's cluster has responded for ${FOREIGN_CLUSTER_MS / 1_000} s, and ${cause.message}. ` +

@@ -187,6 +187,7 @@ export class NodeSocket {
     this.#events.onClosed(this, reason);
   }
 
+  /** Closes gracefully only if the node is known to be responsive. */
   #closeSocket(): void {
     if (this.#welcome !== undefined && !this.#isPingPending) this.#socket.close();
     else this.#socket.terminate();
@@ -201,6 +202,7 @@ function connectionError(address: string, reason: string, cause?: unknown): Eraf
   if (cause instanceof HandshakeRejectedError && cause.status === 401)
     return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
   const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
+  // A node reports a TLS problem with status 403 and a body that starts with the error code.
   if (describeTlsError(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
     return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
   return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });

@@ -93,13 +93,15 @@ export class WebSocketClient implements MessageSink {
         buffer: () => this.#reader.freeSpace(),
         callback: (bytes, buffer) => {
           this.#onData(bytes, buffer);
+          // False would pause the socket.
           return true;
         },
       },
     };
     this.#socket = tls?.connect(target) ?? connect(target);
-    // Pending calls keep the process alive, so the socket must not. For a host name with several addresses, each
-    // attempt creates a new handle, which has to be unref'd again.
+    // The client's pending calls keep the process alive with their timers. An idle client should not, so the socket is
+    // unref'd. For a host name with several addresses, each attempt creates a new handle, which has to be unref'd
+    // again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
     const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
@@ -165,6 +167,7 @@ export class WebSocketClient implements MessageSink {
       this.#handshakeResponse = response;
       return;
     }
+    // If oversized headers have no end, `head` is empty and fails validation.
     const head = response.toString('latin1', 0, Math.max(headersEnd, 0));
     const bodyOffset = headersEnd + HEADERS_END.length;
     if (response.length < Math.min(bodyOffset + rejectionBodyBytes(head), RESPONSE_BYTES_MAX)) {
@@ -196,8 +199,8 @@ export class WebSocketClient implements MessageSink {
   }
 
   /**
-   * Answers a ping, unless the server is not reading. Otherwise a flood of pings could exhaust memory; the queued data
-   * shows liveness just as well.
+   * Answers a ping, unless the server is not reading: the replies to a flood of pings could then exhaust memory. Once
+   * the server reads again, the queued data shows it that this client is alive.
    */
   #pong(payload: Uint8Array): void {
     if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#writeFrame(OPCODE.pong, payload);

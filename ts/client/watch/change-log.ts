@@ -1,5 +1,5 @@
 // Requests to a shard's change log, the list of its recent changes that every replica keeps. Watches read their events
-// from it, and lock waiters learn from it that a lock is available.
+// from it, and clients that wait for a distributed lock learn from it that the lock is available.
 import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -29,7 +29,10 @@ export interface WatchDeps extends ScanDeps {
   readonly closeHooks: Set<() => void>;
 }
 
-/** An undecoded change. The fields are described at `ChangeHeader` in proto/command.fbs. */
+/**
+ * A change whose key and value are still bytes. `kind` is a `CHANGE` value, such as put or delete. `ChangeHeader` in
+ * proto/command.fbs describes all fields.
+ */
 export interface RawChange {
   readonly kind: number;
   readonly cause: number;
@@ -38,16 +41,23 @@ export interface RawChange {
   readonly value: OwnedBytes;
 }
 
+/**
+ * One response from a change log. `nextPosition` is where the next request continues, and `endPosition` is the current
+ * end of the log. `nextUnsentKey` is where a watch's initial scan of existing keys continues, or empty if no scan is in
+ * progress.
+ */
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
   readonly changes: readonly RawChange[];
 }
 
-/**
- * The result of a lock or watch command. `number` is its numeric result, such as a fencing token. If the command
- * returns `logEnd`, it holds the position at the end of the shard's change log and, in `end`, the shard's end key.
- */
+/** The result of a lock or watch command. */
 export interface CommandResult {
+  /** The numeric result, such as a lock's fencing token. */
   readonly number: number;
+  /**
+   * The current end of the shard's change log (`position`), and the end of the shard's key range (`end`). Returned when
+   * a watch starts, and when a lock must be waited for.
+   */
   readonly logEnd: ReturnType<typeof decodeChangeLogEnd> | undefined;
 }
 
@@ -57,6 +67,7 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
   isBlind: false,
   decode(_call, result): CommandResult {
     assertCommandOk(result, 'the request');
+    // The log's end is encoded like a stored key: the position as its revision, and the other fields as its value.
     const hasLogEnd = result.present && !result.isValueOmitted;
     return {
       number: result.number,
@@ -76,7 +87,7 @@ export function submitCommand(
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     deps.assertOpen();
     deps.writes.submit(
-      new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, []),
+      new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, /* keys */ []),
       [command],
       signal,
     );
@@ -98,11 +109,13 @@ export async function fetchChanges(
     description: 'the request for changes',
     deadline,
     signal,
+    // The request is not tied to a connection, so it may be retried after a reconnect.
     generation: undefined,
     decode: copyPage,
   });
 }
 
+/** Decodes a page and copies its keys and values, because `body` is valid only during the call. */
 function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
   const copier = new SliceCopier(body, body.length);

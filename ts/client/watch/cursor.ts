@@ -16,7 +16,8 @@ import type { Range } from '../range.js';
 /** The key range and change-log position of a watch within one shard. */
 export interface ShardCursor extends ChangeLogPosition, Range {
   /**
-   * The key at which the initial scan of existing keys continues. Empty if that scan is complete or was not requested.
+   * The key at which the watch continues its initial scan, which sends the keys that existed when it started. Empty if
+   * that scan is complete or was not requested.
    */
   readonly nextUnsentKey: Uint8Array;
 }
@@ -24,12 +25,18 @@ export interface ShardCursor extends ChangeLogPosition, Range {
 const EMPTY = new Uint8Array(0);
 const SHARD_CURSOR_PATTERN = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
 
-/** Returns the smallest valid key of a range. An unbounded range starts with the empty key, which is not valid. */
+/**
+ * Returns the smallest valid key of a range. An empty `first` means that the range has no lower bound, but the empty
+ * key itself is not valid.
+ */
 export function firstKeyOf({ first }: Range): Uint8Array {
   return first.length > 0 ? first : SMALLEST_KEY;
 }
 
-/** Applies a shard split to a cursor: keys from `key` upward continue at the start of the change log of `group`. */
+/**
+ * Applies a shard split to a cursor. `key` is the split key, and `group` is the Raft group of the new shard: keys from
+ * `key` upward continue at the start of its change log. An empty `end` means that the range has no upper bound.
+ */
 export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, group: number): ShardCursor[] {
   const { first, end, nextUnsentKey } = shardCursor;
   if (end.length > 0 && compareBytes(end, key) <= 0) return [shardCursor];
@@ -51,7 +58,7 @@ export function encodeCursor(shardCursors: readonly ShardCursor[]): string {
   return [cluster, toBase64Url(end), ...segments].join('~');
 }
 
-/** Returns the number of shards in an encoded cursor. */
+/** Returns the number of shards in an encoded cursor: its segments, minus the cluster id and the end key. */
 export function countCursorShards(cursor: string): number {
   return cursor.split('~').length - 2;
 }
@@ -76,6 +83,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
       group,
       position,
       first: fromBase64Url(match[3]),
+      // Each shard ends at the first key of the next one.
       end: fromBase64Url(fields[i + 1]?.[3] ?? encodedEnd),
       nextUnsentKey: fromBase64Url(match[4]),
     };

@@ -28,8 +28,8 @@ import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;
 /**
- * The timeout for a watch that has just started. A node expires long polls only once per second, so it must be longer
- * than that.
+ * The shortest timeout of a long poll, which applies to a watch that has just started (see `#deadline`). A node checks
+ * for expired long polls only once per second, so this must exceed one second.
  */
 const POLL_TIMEOUT_MS_MIN = 2_000;
 const RETRY_DELAY_MS = 10;
@@ -45,8 +45,8 @@ export interface WatchStep {
 }
 
 /**
- * Returns cursors at the current end of the change logs. In each shard that is in the client's shard map, the watch
- * then sees every write that this client submits after this call.
+ * Returns cursors at the current end of the change logs. The watch then sees every write that this client submits after
+ * this call, unless the write goes to a shard that is not yet in the client's shard map.
  */
 export async function startCursors(
   deps: WatchDeps,
@@ -57,16 +57,17 @@ export async function startCursors(
   const started: Promise<ShardCursor[]>[] = [];
   let remaining = range;
   do {
-    const shard = deps.shardMap.firstShardOf(remaining, false);
+    const shard = deps.shardMap.firstShardOf(remaining, /* reverse */ false);
     started.push(startCursorsInShard(deps, clampToShard(remaining, shard), deadline, signal));
-    remaining = rangeAfterShard(remaining, shard, false);
+    remaining = rangeAfterShard(remaining, shard, /* reverse */ false);
   } while (remaining !== EMPTY_RANGE);
   return (await Promise.all(started)).flat();
 }
 
 /**
- * Starts a watch on a range that the shard map places in one shard. A write command enables the shard's change log and
- * returns its end. If the shard has split, the rest of the range is started recursively.
+ * Starts a watch on a range that the shard map places in one shard. The `retainChanges` command enables the shard's
+ * change log, and returns `logEnd`: the log's last position and the shard's current end key. If that key shows that the
+ * shard has split, the rest of the range is started recursively.
  */
 async function startCursorsInShard(
   deps: WatchDeps,
@@ -82,6 +83,7 @@ async function startCursorsInShard(
       signal,
     ).catch((error) => {
       if (!isTransientError(error)) throw error;
+      // Retry if there is time for the delay, which jitter can double.
       if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
       const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
@@ -90,7 +92,7 @@ async function startCursorsInShard(
     });
     if (result?.logEnd !== undefined) {
       const shard = { first: range.first, end: result.logEnd.end };
-      const remaining = rangeAfterShard(range, shard, false);
+      const remaining = rangeAfterShard(range, shard, /* reverse */ false);
       const others = remaining === EMPTY_RANGE ? [] : await startCursors(deps, remaining, deadline, signal);
       return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
     }
@@ -109,6 +111,7 @@ export async function assertChangesRetained(
   deadline: number,
   signal: AbortSignal,
 ): Promise<void> {
+  // Selects no change kinds, so that only the position is checked.
   const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
   const requests = shardCursors.map((shardCursor) =>
     fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal).catch((error) => {
@@ -133,7 +136,7 @@ export async function* pollChanges(
 ): AsyncGenerator<WatchStep, never, undefined> {
   const poller = new ChangePoller(deps, kinds, signal);
   let shardCursors = startingCursors;
-  for (const shardCursor of shardCursors) poller.poll(shardCursor, true, shardCursors.length);
+  for (const shardCursor of shardCursors) poller.poll(shardCursor, /* longPoll */ true, shardCursors.length);
   for (;;) {
     const pages = await poller.takePages();
     const advancedCursors = new Map(
@@ -145,11 +148,15 @@ export async function* pollChanges(
     for (const [previous, page] of pages) {
       const hasMore = page.changes.length > 0 && page.nextPosition < page.endPosition;
       for (const shardCursor of advancedCursors.get(previous) ?? [])
-        poller.poll(shardCursor, !hasMore, shardCursors.length);
+        poller.poll(shardCursor, /* longPoll */ !hasMore, shardCursors.length);
     }
   }
 }
 
+/**
+ * `nextUnsentKey` is where the initial scan of existing keys continues. On a page without changes, it matters only
+ * whether the scan has ended, which empties that key; so comparing lengths is enough.
+ */
 function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage): boolean {
   return (
     page.changes.length > 0 || page.nextPosition !== position || page.nextUnsentKey.length !== nextUnsentKey.length
@@ -211,7 +218,8 @@ class ChangePoller {
 
   /**
    * Returns the deadline for a request. A request cannot be cancelled, so it stays on the node until its deadline even
-   * if the watch has ended. Limiting a long poll to the watch's age keeps short-lived watches from accumulating there.
+   * if the watch has ended. A long poll therefore lasts no longer than the watch has existed so far, which keeps the
+   * polls of short-lived watches from piling up on the node.
    */
   #deadline(longPoll: boolean): number {
     const { clock, random } = this.#deps;
@@ -228,6 +236,7 @@ class ChangePoller {
       const page = await fetchChanges(
         deps,
         request,
+        // A request that continues the initial scan is not a long poll.
         this.#deadline(longPoll && shardCursor.nextUnsentKey.length === 0),
         this.#signal,
       );

@@ -18,7 +18,12 @@ const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutM
 
 interface WatchPlan {
   readonly range: Range;
+  /**
+   * If true, the watch starts with an *initial scan*: a `put` for every existing key, followed by `ready`. If the watch
+   * later misses changes, it emits `reset` and scans again instead of failing.
+   */
   readonly initial: boolean;
+  /** True if the caller passed a cursor from an earlier watch. */
   readonly isResumed: boolean;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
@@ -32,6 +37,7 @@ type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCurso
  */
 export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
   const started = startWatch(deps, options);
+  // Avoid an unhandled rejection if the watch is never iterated.
   started.catch(() => undefined);
   const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
     batchesUntilCancelled(deps, codec, started, controller);
@@ -72,6 +78,10 @@ function parseWatchRange(options: WatchOptions): Range {
   return resolveRange({ gte: options.key, lte: options.key });
 }
 
+/**
+ * Returns cursors at the current end of each shard's change log. A non-empty `nextUnsentKey` requests the initial scan
+ * from that key.
+ */
 async function cursorsFromNow(
   deps: WatchDeps,
   { range, initial, timeoutMs, signal }: WatchPlan,
@@ -117,7 +127,7 @@ async function* batchesUntilCancelled<K, V>(
     removeAbortListener = onAbort(signal, cancel);
     yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
   } catch (error) {
-    if (signal?.aborted) throw abortError(signal, undefined);
+    if (signal?.aborted) throw abortError(signal, /* outcome */ undefined);
     if (!controller.signal.aborted) throw error;
   } finally {
     deps.closeHooks.delete(cancel);
@@ -133,8 +143,10 @@ async function* streamBatches<K, V>(
   initialCursors: readonly ShardCursor[],
 ): AsyncGenerator<ChangeBatch<K, V>, never> {
   let cursors = initialCursors;
+  // Fail before the first batch if the changes after the cursor have been discarded.
   if (plan.isResumed && !plan.initial)
     await assertChangesRetained(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
+  // An empty first batch gives the caller a cursor before any change arrives.
   yield createBatch([], cursors);
   for (;;) {
     let wasReady = isInitialScanDone(cursors);
@@ -157,6 +169,7 @@ async function* streamBatches<K, V>(
 async function restartWatch(deps: WatchDeps, plan: WatchPlan): Promise<ShardCursor[]> {
   for (;;) {
     try {
+      // Allow at least a second, so that a very short timeout cannot make every attempt fail.
       return await cursorsFromNow(deps, { ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
     } catch (error) {
       if (!isTransientError(error)) throw error;

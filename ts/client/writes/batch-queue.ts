@@ -1,6 +1,7 @@
-// Batches of writes that have not been sent yet, and the per-group queue in which they wait while too many bytes are in
-// flight or the transport is down. Each API call is encoded as one or more commands. A batch stores the fixed-size
-// headers of all commands first, followed by their keys and values (the *data*).
+// Batches of writes that have not been sent yet, and the queue (one per pipeline) in which they wait while too many
+// bytes are in flight or the transport is down. Each API call is encoded as one or more commands, and is *pending*
+// until its promise is settled. *Sealing* a batch builds its *frame*, the message that is sent: the fixed-size headers
+// of all commands, followed by their keys and values (the *data*).
 import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   allocateWriteFrame,
@@ -16,7 +17,11 @@ import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
-/** A buffer that holds the encoded command headers and data of a batch. */
+/**
+ * A buffer that holds the encoded command headers and data of a batch. Both methods copy to `offset` in `target`, and
+ * return the offset after the copy. `from` and `to` are header indexes in `copyHeaders`, and byte offsets in
+ * `copyData`.
+ */
 interface CommandSource {
   copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number;
   copyData(target: Uint8Array, offset: number, from: number, to: number): number;
@@ -76,7 +81,9 @@ export class QueuedBatch implements WriteLocation {
   /** Undefined once the batch is sealed and accepts no more calls. */
   scratch: CommandBuffer | undefined;
   #frame: FrameSource | undefined;
-  /** True if the frame contains exactly the commands of `calls`. */
+  /**
+   * True if the frame was built for `calls`. False after `extractCall`, whose batch borrows the frame of a larger one.
+   */
   #isFrameCurrent = false;
 
   constructor(queue: WriteQueue, queuePosition: number, scratch: CommandBuffer | undefined) {
@@ -90,7 +97,8 @@ export class QueuedBatch implements WriteLocation {
   }
 
   /**
-   * Removes a call from the batch. A queued write is known to be not applied, even if it was sent before and requeued.
+   * Accounts for a call that timed out or was aborted. Its commands stay in the batch until `seal` leaves them out. A
+   * queued write is known to be not applied, even if it was sent before and requeued.
    */
   withdraw(call: WriteCall): Outcome {
     this.#queue.uncountCall(call);
@@ -153,7 +161,7 @@ export class QueuedBatch implements WriteLocation {
 
   /** Returns a new batch with just one call of this sealed batch. */
   extractCall(call: WriteCall): QueuedBatch {
-    const batch = new QueuedBatch(this.#queue, this.queuePosition, undefined);
+    const batch = new QueuedBatch(this.#queue, this.queuePosition, /* scratch */ undefined);
     batch.#frame = this.#frame;
     batch.calls = [call];
     return batch;
@@ -224,6 +232,7 @@ export class WriteQueue {
     this.#backlog.add(call);
   }
 
+  /** Subtracts a call that was withdrawn or dequeued from the counts of this queue and of the backlog. */
   uncountCall(call: WriteCall): void {
     this.#pendingCalls--;
     this.#backlog.remove(call);
@@ -277,7 +286,10 @@ export class WriteQueue {
   }
 }
 
-/** Returns the lowest `WriteCall.order` among the calls that may still be applied, or Infinity if there are none. */
+/**
+ * Returns the lowest `WriteCall.order` (a number that grows with each write call) among the calls that may still be
+ * applied, or Infinity if there are none.
+ */
 export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
   let earliest = Number.POSITIVE_INFINITY;
   for (const { calls } of batches)

@@ -1,4 +1,7 @@
 // The state of one write call, and the decoders that turn a command's result into the call's return value.
+//
+// An *entry* here is a key with its value and revision, not a Raft log entry. `ResultReader` is a cursor over the
+// results of a batch. The result of a failed transaction is followed by one more result for each failed condition.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call } from '../call.js';
@@ -8,6 +11,7 @@ import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
 export interface WriteLocation {
+  /** Removes a call that timed out or was aborted, and returns whether it is known to be not applied. */
   withdraw(call: WriteCall): Outcome;
   /** True if the writes here may still be applied, even if their calls have already been rejected. */
   readonly isInDoubt?: boolean;
@@ -17,13 +21,13 @@ export interface WriteLocation {
 
 /** Decodes the result of one kind of write. */
 export interface ResultDecoder {
-  /** True for a blind write: a put or delete that returns only its revision, and so needs no result in the response. */
+  /** True for a put or delete that returns only its revision, and so needs no result in the response. */
   readonly isBlind: boolean;
   /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: RangeDeletion;
   /**
-   * Decodes the current result, and consumes any failed conditions that follow it. @throws EraftError if the command
-   * failed.
+   * Decodes the current result, and consumes any failed conditions that follow it.
+   * @throws EraftError if the command failed.
    */
   decode(call: WriteCall, result: ResultReader, revision: number): unknown;
 }
@@ -40,7 +44,8 @@ export class WriteCall extends Call {
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
   /**
-   * True if the write was rejected because a cross-shard transaction has kept one of its keys locked for a long time.
+   * True if a node has refused the write because a cross-shard transaction has kept one of its keys locked for a long
+   * time. The call is still pending, and is retried apart from other writes.
    */
   isBlocked = false;
   /** This field and the next three locate the call's command headers and data within its batch. */
@@ -89,7 +94,8 @@ export class WriteCall extends Call {
     if (cause?.code === 'ERAFT_DISK_FULL' || cause?.code === 'ERAFT_OVERLOADED') {
       return new EraftError(cause.code, cause.message, { cause });
     }
-    // The unknown outcome belongs to an earlier write, so that error's message would be misleading here.
+    // An error with an unknown outcome came from an earlier write. This write was never sent, so that error's message
+    // would be misleading.
     if (cause?.outcome === 'unknown')
       return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
     const reason = cause?.message ?? 'the cluster has not responded yet';
@@ -114,6 +120,7 @@ export class EntriesOmittedError extends Error {}
 export function assertCommandOk(result: ResultReader, operation: string): void {
   const status = result.commandStatus;
   if (status === COMMAND_STATUS.ok) return;
+  // For a failed transaction, `result.number` is the index of the operation that failed.
   const subject = operation === 'transaction' ? `operation ${result.number} of the transaction` : operation;
   if (status === COMMAND_STATUS.notANumber) {
     throw new EraftError(
@@ -142,7 +149,10 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
   );
 }
 
-/** Creates the error for a write that was definitely applied, but whose result is unavailable. */
+/**
+ * Creates the error for a write that was definitely applied, but whose result is unavailable. `revision` is 0 if it is
+ * unknown.
+ */
 export function appliedWithoutResult(revision: number, reason: string, cause?: unknown): EraftError {
   const revisionText = revision === 0 ? '' : ` with revision ${revision}`;
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was applied${revisionText}, but ${reason}`, { cause });
@@ -155,7 +165,7 @@ function previousEntry(call: WriteCall, result: ResultReader, revision: number):
       revision,
       `its previous value of ${result.valueBytes} bytes did not fit in the response`,
     );
-  return decodeEntry(call, 0, result);
+  return decodeEntry(call, /* keyIndex */ 0, result);
 }
 
 function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): Entry<unknown, unknown> {
@@ -198,6 +208,7 @@ export const TOUCH_DECODER: ResultDecoder = {
   isBlind: false,
   decode(_call, result) {
     assertCommandOk(result, 'touch');
+    // 1 means that the key exists.
     return result.number === 1;
   },
 };
@@ -226,7 +237,7 @@ export const TRANSACT_DECODER: ResultDecoder = {
     let decodeError: EraftError | undefined;
     for (let remaining = result.conditionCount; remaining > 0; remaining--) {
       result.next();
-      // In the result of a failed condition, this field holds the index of the condition.
+      // Despite its name, `conditionCount` holds the condition's index when the cursor is on a failed condition.
       const index = result.conditionCount;
       isOmitted ||= result.isValueOmitted;
       try {

@@ -27,8 +27,9 @@ import type { WriteCall } from './call.js';
 import type { WritePipeline } from './pipeline.js';
 
 /**
- * A shard whose keys a coordinator could not lock is *isolated* for this long: it becomes the coordinator of all
- * cross-shard writes that involve it. These writes then delay only each other.
+ * If a coordinator cannot lock the keys of a shard, that shard is *isolated* for this long: it becomes the coordinator
+ * of all cross-shard writes that involve it. If the shard is slow or unavailable, those writes then delay only each
+ * other, and not the other writes of a healthy coordinator.
  */
 const ISOLATION_MS = 10_000;
 
@@ -49,8 +50,9 @@ export interface Footprint {
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
   /**
-   * The default coordinator: for a transaction the shard with the highest id, and otherwise the shard of the first key.
-   * All clients choose alike, so writes to the same keys reach one coordinator and share its transaction locks.
+   * The default coordinator. For a `transact` command, it is the shard with the highest group id; for other commands,
+   * the shard of the first key. All clients choose alike, so writes to the same keys reach one coordinator and share
+   * its transaction locks.
    */
   readonly coordinator: Shard;
 }
@@ -59,11 +61,13 @@ export function computeFootprint(shardMap: ClientShardMap, commands: readonly Co
   const hashes: number[] = [];
   const shards: Shard[] = [];
   for (const { key } of commands) {
+    // The `transact` command that starts a transaction has no key.
     if (key.length === 0) continue;
     const shard = shardMap.shardForKey(key);
     hashes.push(hashKey(key));
     if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
   }
+  // A write without any key goes to the lowest shard.
   const [first = shardMap.shardForKey('')] = shards;
   const usesFirstKey = commands[0]?.kind !== COMMAND.transact;
   return {
@@ -91,14 +95,13 @@ interface TrackedWrite extends Footprint {
 
 export class CrossShardWrites {
   readonly #crossShardPipelines: PipelinePool<WritePipeline>;
-  /** The blocked pipelines; see the file header. */
   readonly #blockedPipelines: PipelinePool<WritePipeline>;
   /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
   #tracked: TrackedWrite[] = [];
   readonly #byKey = new Map<number, TrackedWrite[]>();
   /**
-   * The key hashes of writes that wait in the router. The next two fields hold their shards, and the ranges of waiting
-   * deletions.
+   * The key hashes of writes that wait in the router (router.ts) for earlier writes. The next two fields hold the
+   * shards of those writes, by group, and the ranges of waiting deleteRange calls.
    */
   readonly #waitingKeys = new Set<number>();
   readonly #waitingShards = new Map<number, Shard>();
@@ -109,7 +112,8 @@ export class CrossShardWrites {
   readonly #isolatedUntil = new Map<number, number>();
 
   constructor(createPipeline: (shard: Shard) => WritePipeline) {
-    // A coordinator stays valid after it splits. A `neighbor` of 0 stops nodes from rejecting requests after a split.
+    // A request normally names its shard's `neighbor`, the next shard in key order, so that nodes can reject it if the
+    // shard has split. A coordinator stays valid after a split, so 0 disables that check.
     const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbor: 0 });
     this.#crossShardPipelines = new PipelinePool(createForCoordinator);
     this.#blockedPipelines = new PipelinePool(createForCoordinator);
@@ -145,6 +149,7 @@ export class CrossShardWrites {
       this.#isolatedUntil.size === 0
         ? undefined
         : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
+    // `isBlocked`: an earlier attempt of this write ran into a long-held transaction lock.
     if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
       const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
       return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
@@ -153,6 +158,7 @@ export class CrossShardWrites {
     if (pipeline === undefined)
       return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
     if (
+      // Do not queue behind a coordinator that has stopped responding, or that an isolated shard has replaced.
       pipeline.stallDetector.isStalled(now) ||
       (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)
     )
@@ -176,6 +182,8 @@ export class CrossShardWrites {
       if (this.#waitingKeys.has(hash)) return 'wait';
       const earlier = this.#unfinishedWrites(hash)?.at(-1);
       if (earlier === undefined) continue;
+      // A settled call here has timed out or was aborted, but may still be applied. The last test finds earlier writes
+      // that are spread over two pipelines.
       if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline))
         return 'wait';
       pipeline = earlier.pipeline;
@@ -185,8 +193,8 @@ export class CrossShardWrites {
 
   /**
    * Returns true if a single-shard write may be queued in the cross-shard pipeline that holds earlier writes to its
-   * key. One of those must be a pending cross-shard write; otherwise a busy key would never return to the plain
-   * pipeline. Appends are excluded, because their whole value would be copied to the coordinator.
+   * key. One of the earlier writes must be a pending cross-shard write; otherwise a busy key would never return to the
+   * plain pipeline. Appends are excluded, because the key's whole value would be copied to the coordinator.
    */
   #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
     const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
@@ -206,6 +214,7 @@ export class CrossShardWrites {
     this.#blockedPipelines.flush(canSend);
   }
 
+  /** Returns the tracked writes to a key, after dropping finished ones from the end of the list. */
   #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
     const tracked = this.#byKey.get(hash);
     while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
@@ -256,6 +265,8 @@ export class CrossShardWrites {
   /**
    * Returns true if a deleteRange call must wait for writes that were called before it. Only the hashes of their keys
    * are known, so the check uses their shards.
+   *
+   * @param order - The deletion's `WriteCall.order`, a number that grows with each write call.
    */
   blocksDeletion(deletionRange: Range, order: number): boolean {
     const conflicts = (range: Range): boolean => overlaps(range, deletionRange);
@@ -279,8 +290,10 @@ export class CrossShardWrites {
   }
 
   /**
-   * Stops tracking writes that a pipeline has returned, and isolates `blockingGroup` unless it is 0 (see
-   * `ISOLATION_MS`). Returns the writes without their cross-shard flag.
+   * Stops tracking writes that a pipeline has handed back unapplied, and returns them without their cross-shard flag.
+   *
+   * @param blockingGroup - The shard whose keys could not be locked, which is isolated (see `ISOLATION_MS`). 0 if there
+   *   is none.
    */
   untrack(writes: readonly UnbatchedWrite[], blockingGroup: number, now: number): UnbatchedWrite[] {
     const calls = new Set(writes.map(({ call }) => call));
@@ -290,7 +303,10 @@ export class CrossShardWrites {
     return writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) }));
   }
 
-  /** Removes finished writes. The index is rebuilt only when about half of the tracked writes are settled. */
+  /**
+   * Removes finished writes. To amortize the cost, `#tracked` is filtered only once its middle write is settled: writes
+   * finish roughly in order, so about half can then be removed.
+   */
   prune(): void {
     for (const call of this.#detachedDeletions.keys()) if (!call.mayStillApply) this.#detachedDeletions.delete(call);
     if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled)
@@ -304,6 +320,7 @@ export class CrossShardWrites {
   }
 }
 
+/** Sets the cross-shard flag of the first command, or clears it if `flag` is 0. */
 function withCrossShardFlag<C extends Command>(commands: readonly C[], flag: number): C[] {
   return commands.map((command, i) =>
     i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },

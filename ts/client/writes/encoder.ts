@@ -1,4 +1,6 @@
-// Checks the size limits of a write and encodes it into a queue, before the API call returns.
+// Checks the size limits of a write and encodes it into a queue, before the API call returns. A write is one command,
+// or for a transaction several. Each command takes one fixed-size header in the batch's `scratch` buffer, and its key
+// and value go to the buffer's data section.
 
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND, type CommandBuffer } from '../../proto/command-batch.js';
@@ -30,6 +32,7 @@ export class WriteEncoder {
       queue.addCall(batch, call);
       return;
     }
+    // The failed attempt has recorded the call's size. A call that passes this check fits in an empty batch.
     if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
       throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
     const newBatch = queue.startBatch();
@@ -72,6 +75,7 @@ export class WriteEncoder {
     // Reject oversized input before copying it. A string's UTF-8 size is never less than its length.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
     if (value.length > valueLimit) throw valueTooLarge(value.length, valueLimit);
+    // `parts` is the number of sub-commands that follow, and `number` is the numeric argument, such as a TTL.
     scratch.add(kind, command.flags, command.parts, key, value, command.number);
     const keyBytes = scratch.lastKeyBytes();
     const valueBytes = scratch.lastValueBytes();

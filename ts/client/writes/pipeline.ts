@@ -49,7 +49,9 @@ import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './s
 
 /** The pipeline's interface to the router. */
 export interface WritePipelineOwner {
+  /** The size of the unsent writes of all groups. */
   readonly backlog: WriteBacklog;
+  /** The limit on frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
   /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void;
@@ -72,7 +74,7 @@ export interface WritePipelineOwner {
 }
 
 export class WritePipeline implements BatchOwner {
-  /** The shard descriptor with which calls are routed to this pipeline. */
+  /** The shard's key range and group, as the router knew them when it routed calls to this pipeline. */
   shard: Shard;
   readonly stallDetector = new StallDetector();
   /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
@@ -113,7 +115,10 @@ export class WritePipeline implements BatchOwner {
     return this.#queue.isEmpty && !this.#sessions.isAwaited;
   }
 
-  /** The lowest `WriteCall.order` among the writes that may still be applied, or Infinity if there are none. */
+  /**
+   * The lowest `WriteCall.order` (a number that grows with each write call) among the writes that may still be applied,
+   * or Infinity if there are none.
+   */
   get earliestUnfinishedOrder(): number {
     return earliestUnfinishedOrder([...this.#sessions.batches.map(({ contents }) => contents), ...this.#queue.batches]);
   }
@@ -134,8 +139,8 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * Resends unanswered batches, then sends new ones as far as the limits allow. Called at the end of a turn and after a
-   * backoff.
+   * Resends unanswered batches, then sends new ones as far as the limits allow. Called at the end of an event-loop turn
+   * and after a backoff.
    */
   flush(): void {
     const { channel } = this.#deps;
@@ -150,6 +155,7 @@ export class WritePipeline implements BatchOwner {
         this.#register();
         return;
       }
+      // A session may have at most `sessionWindow` unacknowledged sequence numbers.
       if (mustWait || this.#sessions.current.windowSpan > LIMITS.sessionWindow) return;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
@@ -170,7 +176,8 @@ export class WritePipeline implements BatchOwner {
    */
   #rerouteQueued(): void {
     this.#mayOvertake = false;
-    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.onBlocked(0, this.#queue.drain());
+    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty)
+      this.#owner.onBlocked(/* blockingGroup */ 0, this.#queue.drain());
   }
 
   #hasCapacity(): boolean {
@@ -200,14 +207,15 @@ export class WritePipeline implements BatchOwner {
     batch.sentAt = turn.now();
     this.#quota.acquire(batch.frame.length);
     const { deadline } = batch;
+    // The deadline is 0 if no caller is waiting any more.
     const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
-    // Only the log can decide the outcome of a batch in doubt. A `neighbor` of 0 stops nodes from rejecting it before
-    // it reaches the log if the shard has split.
+    // Nodes use `neighbor`, the next shard in key order, to reject a request early if its shard has split. Only the log
+    // can decide the outcome of a batch in doubt, so for such a batch 0 disables that check.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
     channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
-  // Responses. Any of them may be for a batch that has already left its session.
+  // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
 
   onBatchResponse(batch: SessionBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
@@ -216,6 +224,8 @@ export class WritePipeline implements BatchOwner {
       return;
     }
     const callCount = batch.contents.calls.length;
+    // `resultsDiscarded`: an earlier copy was applied, and its results are no longer stored. If `firstRevision` is 0,
+    // its revisions and command count are gone too.
     const hasResultCount =
       result.status === BATCH_STATUS.applied ||
       (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
@@ -254,13 +264,14 @@ export class WritePipeline implements BatchOwner {
 
   /**
    * Handles a batch that was rejected because its shard has split. No copy of it can be applied any more: its keys have
-   * moved, or every copy was rejected. Later batches cannot be applied either, because they follow a gap. Earlier
-   * batches are resent until they get a response.
+   * moved, or every copy was rejected. Later batches cannot be applied either, because this batch leaves a gap in the
+   * sequence. Earlier batches are resent until they get a response.
    */
   #onStaleRoute(batch: SessionBatch): void {
     this.#owner.onStaleRoute(this, batch.shard, this.#takeWritesFrom(batch));
   }
 
+  /** Removes and returns the writes of `batch`, of the later batches of its session, and of the queue. */
   #takeWritesFrom(batch: SessionBatch): UnbatchedWrite[] {
     this.#requeueFrom(batch);
     return this.#queue.drain();
@@ -283,6 +294,7 @@ export class WritePipeline implements BatchOwner {
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
+    // In the third branch, `error.shard` is a shard whose keys a cross-shard transaction could not lock.
     if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED')
       this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
@@ -297,11 +309,16 @@ export class WritePipeline implements BatchOwner {
     }
   }
 
+  /**
+   * Handles a batch that was not applied because a cross-shard transaction has locked some of its keys. If the batch is
+   * not in doubt and the response names newly blocked calls, its writes go back to the router, which separates those
+   * calls from the others.
+   */
   #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
     batch.onRejected(new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction'));
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
-      if (markBlockedCalls(batch, result)) this.#onBlocked(batch, 0);
+      if (markBlockedCalls(batch, result)) this.#onBlocked(batch, /* blockingGroup */ 0);
     } else if (!this.isDetached) this.#owner.detach(this, this.#sessions.batches.flatMap(writesInBatch));
   }
 
@@ -313,7 +330,7 @@ export class WritePipeline implements BatchOwner {
   /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
   #onBlocked(batch: SessionBatch, blockingGroup: number): void {
     this.#retire(batch.session);
-    this.#retryLater(undefined);
+    this.#retryLater(/* reason */ undefined);
     this.#owner.onBlocked(blockingGroup, batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 
@@ -333,8 +350,9 @@ export class WritePipeline implements BatchOwner {
   #onSequenceGap(batch: SessionBatch): void {
     batch.followsGap = true;
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
-    else if (this.isDetached && batch.certainlyNotProposed) this.#owner.onBlocked(0, this.#takeWritesFrom(batch));
-    else if (batch.session.batches[0] === batch) this.#retryLater(undefined);
+    else if (this.isDetached && batch.certainlyNotProposed)
+      this.#owner.onBlocked(/* blockingGroup */ 0, this.#takeWritesFrom(batch));
+    else if (batch.session.batches[0] === batch) this.#retryLater(/* reason */ undefined);
     else this.#deps.turn.scheduleEnd();
   }
 
@@ -346,8 +364,9 @@ export class WritePipeline implements BatchOwner {
   }
 
   /**
-   * Handles a session that the cluster has evicted. A batch whose copies were all rejected was not applied, and neither
-   * was any later batch, so these are requeued. The calls of a batch in doubt fail with ERAFT_SESSION_EXPIRED.
+   * Handles a session that can no longer be used, usually because the cluster has evicted it. A batch whose copies were
+   * all rejected was not applied, and neither was any later batch, so these are requeued. The calls of a batch in doubt
+   * fail with ERAFT_SESSION_EXPIRED.
    */
   #onSessionUnknown(batch: SessionBatch): void {
     const { session } = batch;
@@ -382,6 +401,7 @@ export class WritePipeline implements BatchOwner {
     this.#mayOvertake = true;
   }
 
+  /** Takes a call that timed out or was aborted out of its batch, if the batch is certain not to be applied. */
   withdrawFromBatch(batch: SessionBatch, call: WriteCall): Outcome {
     if (!batch.certainlyNotProposed || batch.hasLeftSession) return 'unknown';
     this.#requeueFrom(batch);

@@ -6,6 +6,7 @@ import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range
 import type { Shard } from '../shard-map.js';
 
 export class RangeDeletion {
+  /** True if keys are deleted from the highest to the lowest. */
   readonly reverse: boolean;
   /** The part of the range whose deletion has not been confirmed yet. */
   remaining: Range;
@@ -33,8 +34,9 @@ export class RangeDeletion {
     return {
       kind: COMMAND.deleteRange,
       flags: this.reverse && isLimited ? COMMAND_FLAG.fromEnd : 0,
+      // No sub-commands follow.
       parts: 0,
-      // The key and the value hold the bounds of the range. A `number` of -1 means no limit.
+      // The key and the value hold the bounds of the range. `number` is the most keys to delete, or -1 for no limit.
       key: first,
       value: end,
       number: isLimited ? this.#limitLeft : -1,

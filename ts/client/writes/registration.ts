@@ -24,10 +24,12 @@ export function registerSession(
   callback: (outcome: RegistrationResult) => void,
 ): void {
   const { pending, turn, timeoutMs, channel } = deps;
+  // Every batch of the session carries this secret, so that no other client can use the session.
   const secret = generateSessionSecret(deps.secretRandom);
   const handler: ResponseHandler = {
     responseKind: FRAME.writeReply,
     onResponse(body) {
+      // Registration is a command in the log, and its revision becomes the session id.
       const { status, firstRevision } = new ResultReader(body);
       if (status === BATCH_STATUS.wrongShard) callback('wrong-shard');
       else if (status !== BATCH_STATUS.applied || firstRevision === 0)
@@ -40,9 +42,10 @@ export function registerSession(
     },
     onLost: () => callback('lost'),
   };
-  // Time out before the earliest call does, so that its error can name the cause. The minimum avoids registering
-  // sessions that are abandoned at once.
+  // Time out before the earliest waiting write does, so that the write's error can name the cause. Without the minimum,
+  // a nearly expired write would register a session and abandon it at once.
   const requestTimeoutMs = Math.min(timeoutMs, Math.max(TIMEOUT_MS_MIN, pending.earliestDeadline - turn.now()));
+  // `neighbor`, the next shard in key order, lets the node detect that the shard has split.
   channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbor);
 }
 

@@ -36,6 +36,7 @@ export interface WriteLimits {
 }
 
 export class WriteRouter implements ChannelListener, WritePipelineOwner {
+  /** The size of the unsent writes of all groups. */
   readonly backlog = new WriteBacklog();
   readonly inflight: InflightLimiter;
   readonly #deps: PipelineDeps;
@@ -43,7 +44,10 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   readonly #limits: WriteLimits;
   readonly #plainPipelines: PipelinePool<WritePipeline>;
   readonly #crossShard: CrossShardWrites;
-  /** Caches `earliestUnfinishedOrder` of the plain pipelines until the next flush, by group. */
+  /**
+   * For each group, the lowest `WriteCall.order` that is unfinished in its plain pipeline. A cache, cleared at each
+   * flush.
+   */
   readonly #earliestPlainOrder = new Map<number, number>();
   readonly #waiting: WaitingWrites;
   /** The pipelines whose shard has split. Later writes to their old range wait until they have drained. */
@@ -52,7 +56,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   readonly #deletions = new Map<WriteCall, RangeDeletion>();
   /** True if a waiting write may have become routable. */
   #shouldReroute = false;
-  /** The `WriteCall.order` of the latest write. */
+  /** The `WriteCall.order` of the latest write. Writes are numbered in call order. */
   #lastOrder = 0;
   readonly #canSend = (): boolean => this.#deps.channel.isUp && !this.inflight.isFull;
 
@@ -65,6 +69,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#plainPipelines = new PipelinePool((shard) => new WritePipeline(deps, this, shard));
     this.#crossShard = new CrossShardWrites((shard) => new WritePipeline(deps, this, shard));
     const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
+    // `onlyShard` is undefined if the map has several shards.
     this.inflight = new InflightLimiter(framesMax, () => shardMap.onlyShard === undefined);
     shardMap.onChange(() => this.#onShardMapChanged());
   }
@@ -87,11 +92,16 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   }
 
   /**
-   * Adds a write to the right pipeline. Returns false if it has to wait. @throws EraftError if the pipeline rejects it.
+   * Adds a write to the right pipeline. Returns false if it has to wait.
+   *
+   * @param isQueueHalfFull - If true, a write for a shard that has stopped responding is rejected, which keeps the
+   *   other half of the queue for other shards.
+   * @throws EraftError if the write is rejected.
    */
   #route(call: WriteCall, commands: readonly Command[], isQueueHalfFull = false): boolean {
     const { deletion } = call.decoder;
     if (deletion !== undefined) return this.#routeDeletion(call, deletion, isQueueHalfFull);
+    // `isBlocked`: an earlier attempt ran into a key that a cross-shard transaction has kept locked for a long time.
     if (this.#shardMap.onlyShard === undefined && (commands.length > 1 || this.#crossShard.isInUse || call.isBlocked))
       return this.#routeByKeys(call, commands, isQueueHalfFull);
     return this.#enqueuePlain(this.#shardMap.shardForKey(commands[0]?.key ?? ''), call, commands, isQueueHalfFull);
@@ -102,6 +112,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
     if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order)) return false;
     pipeline.enqueue(call, commands);
+    // A rerouted write may be older than the cached minimum. `?? 0` leaves a group without a cached value uncached.
     if (this.#earliestPlainOrder.size > 0 && call.order < (this.#earliestPlainOrder.get(shard.group) ?? 0))
       this.#earliestPlainOrder.set(shard.group, call.order);
     return true;
@@ -125,7 +136,11 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     return isRouted;
   }
 
-  /** Routes a write that may span shards, or that may have to be ordered after a cross-shard write. */
+  /**
+   * Routes a write that may span shards, or that may have to be ordered after a cross-shard write. The *footprint*
+   * lists the write's key hashes and shards, and its *coordinator*: the shard to which it is sent. For a single-shard
+   * write, that is its only shard.
+   */
   #routeByKeys(call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): boolean {
     const [footprint, now] = [computeFootprint(this.#shardMap, commands), this.#deps.turn.now()];
     const route = this.#crossShard.chooseRoute(call, commands, footprint, now);
@@ -153,7 +168,9 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     this.#crossShard.trackDetached(pipeline, call, footprint);
   }
 
-  /** Returns true if an earlier write to the shard is unfinished in its plain pipeline, or a barrier applies. */
+  /**
+   * Returns true if an earlier write to the shard is unfinished in its plain pipeline, or if `#isBehindBarrier` holds.
+   */
   #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
     const earliest =
       this.#earliestPlainOrder.get(shard.group) ??
@@ -163,6 +180,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order));
   }
 
+  /** Always false with a single shard, because there is no other shard to keep room for. */
   #isQueueHalfFull(): boolean {
     const { calls, bytes } = this.backlog;
     return (
@@ -203,8 +221,9 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
    */
   #rerouteWaiting(): void {
     for (const pipeline of this.#draining) {
-      // The writes of a detached pipeline are tracked by key instead.
+      // A detached pipeline needs no barrier: `#crossShard` holds back later writes to its keys.
       const isDrained = pipeline.hasNoWaiters || pipeline.isDetached;
+      // A stale shard is known to have split, but the new map has not arrived yet.
       if (!isDrained || this.#shardMap.isStale(pipeline.shard)) continue;
       this.#draining.delete(pipeline);
       this.#updatePipelineShard(pipeline);
@@ -268,21 +287,24 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
       return;
     }
     pipeline.isDetached = true;
+    // If this was a plain pipeline, its writes are not tracked by key yet.
     if (!this.#crossShard.removePipeline(pipeline)) {
       this.#plainPipelines.remove(pipeline);
       this.#earliestPlainOrder.clear();
       for (const { call, commands } of unfinished)
         this.#crossShard.trackDetached(pipeline, call, computeFootprint(this.#shardMap, commands));
     }
-    this.onBlocked(0, pipeline.drainQueue());
+    this.onBlocked(/* blockingGroup */ 0, pipeline.drainQueue());
   }
 
+  /** @param blockingGroup - The shard whose keys a cross-shard transaction could not lock, or 0 if there is none. */
   #returnToWaiting(writes: readonly UnbatchedWrite[], blockingGroup = 0): void {
     this.#waiting.addReturned(this.#crossShard.untrack(writes, blockingGroup, this.#deps.turn.now()));
   }
 
   continueDeletion(call: WriteCall): void {
     call.isBlocked = false;
+    // `#routeDeletion` builds the command for the next shard.
     this.#returnToWaiting([{ call, commands: [] }]);
     this.#shouldReroute = true;
     this.#deps.turn.scheduleEnd();

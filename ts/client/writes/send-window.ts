@@ -1,8 +1,9 @@
-// Congestion control for the writes of one pipeline.
+// Congestion control for the writes that a client sends to one Raft group.
 import { KiB, MiB } from '../../base/limits.js';
 
 /**
- * The maximum bytes in flight, which one frame may exceed. It is well below a node's limit of 64 MiB per connection.
+ * The maximum bytes in flight. It is checked before a frame is sent, so the last frame may overshoot it. It is well
+ * below a node's limit of 64 MiB per connection.
  */
 export const INFLIGHT_BYTES_MAX = 16 * MiB;
 const INFLIGHT_BYTES_MIN = 64 * KiB;

@@ -14,7 +14,9 @@ export interface BatchOwner {
   readonly lastError: EraftError | undefined;
   onBatchResponse(batch: SessionBatch, body: Uint8Array): void;
   onBatchRejected(batch: SessionBatch, error: EraftError): void;
+  /** The connection was lost before a response arrived. */
   onBatchLost(batch: SessionBatch): void;
+  /** Gives up on a call that timed out or was aborted, and returns whether it is known to be not applied. */
   withdrawFromBatch(batch: SessionBatch, call: WriteCall): Outcome;
 }
 
@@ -29,7 +31,7 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
   readonly sequence: number;
   readonly contents: QueuedBatch;
   readonly frame: Buffer;
-  /** The shard descriptor with which its calls were routed. */
+  /** The shard's key range and group, as the client knew them when it routed the batch's calls. */
   readonly shard: Shard;
   /** True if a copy was sent on the current connection and has no response yet. */
   isInFlight = false;
@@ -57,7 +59,10 @@ export class SessionBatch implements ResponseHandler, WriteLocation {
     return !this.isInFlight && !this.maybeProposed;
   }
 
-  /** Conservatively true for as long as the batch is in its session. */
+  /**
+   * True for as long as the batch is in its session. This errs on the safe side: even a batch whose copies were all
+   * rejected will be sent again.
+   */
   get isInDoubt(): boolean {
     return !this.hasLeftSession;
   }
@@ -106,6 +111,7 @@ export function writesInBatch({ frame, contents }: SessionBatch): UnbatchedWrite
 export class WriteSession implements SessionCredentials {
   /** The session id, which is the revision of its registration. */
   readonly id: number;
+  /** Sent with every batch, so that no other client can use the session. */
   readonly secret: Uint8Array;
   nextSequence = 1;
   /** The batches without a result, in sequence order. */
@@ -140,8 +146,8 @@ export class WriteSession implements SessionCredentials {
   }
 
   /**
-   * Yields, in order, the batches that have no result and are not in flight. The caller must send each one before it
-   * requests the next.
+   * Yields, in order, the batches that have no result and are not in flight. The caller must send each batch before
+   * advancing the iterator.
    */
   *batchesToResend(): Iterable<SessionBatch> {
     let isEarlierInFlight = false;
@@ -152,7 +158,8 @@ export class WriteSession implements SessionCredentials {
         isEarlierInFlight = true;
         continue;
       }
-      // This batch would hit the same gap again, unless an earlier batch was just resent ahead of it.
+      // While an earlier batch is still in flight, this one would overtake it again. It is resent only behind an
+      // earlier batch that this loop has just resent.
       if (batch.followsGap && isEarlierInFlight && !hasResent) continue;
       hasResent = true;
       yield batch;
@@ -192,10 +199,12 @@ export class WriteSessions {
     return this.current?.isAwaited === true || this.hasRetiredWaiters;
   }
 
+  /** True if a caller is still waiting for a batch of a retired session. */
   get hasRetiredWaiters(): boolean {
     return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
   }
 
+  /** Stops giving new batches to a session, and forgets it if it has no batches left. May be called repeatedly. */
   retire(session: WriteSession): void {
     if (this.current === session) {
       this.current = undefined;

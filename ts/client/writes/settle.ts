@@ -1,4 +1,5 @@
-// Distributes the results of a batch to its pending calls.
+// Distributes the results of a batch of writes to its pending calls. `pending.settle` only marks a call as settled and
+// returns true if it was still pending; `call.resolve` then resolves its promise.
 import { EraftError } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import type { PendingCalls } from '../call.js';
@@ -8,9 +9,9 @@ import type { SessionBatch } from './session.js';
 /**
  * Settles the calls of an applied batch.
  *
- * @returns The calls that must be submitted again: deletions that continue in another shard, and transactions whose
- *   conditions failed but whose entries did not fit in the response. Such a transaction changed nothing, so it is safe
- *   to repeat.
+ * @returns The calls that must be submitted again. These are deletions that continue in another shard, and failed
+ *   transactions for which the current values of the failed conditions' keys did not fit in the response. Such a
+ *   transaction changed nothing, so it is safe to repeat in a batch of its own.
  */
 export function settleApplied(batch: SessionBatch, result: ResultReader, pending: PendingCalls): WriteCall[] {
   const toResubmit: WriteCall[] = [];
@@ -24,6 +25,8 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
       continue;
     }
     result.next();
+    // A failed transaction's result is followed by one result per failed condition, which the cursor must pass even if
+    // the caller has stopped waiting.
     if (call.isSettled) skipConditions(result);
     else if (!settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
   }
@@ -66,7 +69,8 @@ function toCallError(error: unknown, revision: number): unknown {
       'ERAFT_FRAME_TOO_LARGE',
       'conditions failed and nothing was changed, but their entries are too large for one response. Use fewer conditions on large values',
     );
-  // The previous value is not valid UTF-8. A plain TypeError would wrongly suggest that the write was not applied.
+  // A TypeError means that the key's previous value, which the call asked for, is not valid UTF-8. Passing it on would
+  // wrongly suggest that the write was not applied.
   if (error instanceof TypeError) return appliedWithoutResult(revision, error.message, error);
   return error;
 }
@@ -93,7 +97,10 @@ export function settleWithoutStoredResults(batch: SessionBatch, result: ResultRe
   }
 }
 
-/** Marks the calls whose keys are locked by a transaction. Returns true if any of them was not marked before. */
+/**
+ * Marks the calls whose keys are locked by a cross-shard transaction. The response to a blocked batch has one result
+ * per call, whose status is `ok` unless the call is blocked. Returns true if any call was newly marked.
+ */
 export function markBlockedCalls({ contents }: SessionBatch, result: ResultReader): boolean {
   const newlyBlocked = contents.calls.filter(
     (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isBlocked,

@@ -1,4 +1,5 @@
-// Holds writes that cannot be routed yet, in call order. They wait for earlier writes or for a newer shard map.
+// Holds writes that cannot be routed yet, in call order. They wait for earlier writes or for a newer shard map. They
+// count towards the *backlog*, the total size of the client's unsent writes.
 import { EraftError } from '../../base/errors.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
@@ -25,12 +26,12 @@ export class WaitingWrites implements WriteLocation {
    * @throws EraftError if it exceeds a size limit.
    */
   add(call: WriteCall, commands: readonly Command[]): void {
-    const queue = new WriteQueue(this.#backlog, () => undefined);
+    const queue = new WriteQueue(this.#backlog, /* lastError */ () => undefined);
     new WriteEncoder(this.#channel, queue).enqueue(call, commands);
     for (const write of queue.drain()) this.#insert(write);
   }
 
-  /** Adds writes that a pipeline has returned, and restores call order. */
+  /** Adds writes that a shard's pipeline has handed back unapplied, and restores call order. */
   addReturned(writes: readonly UnbatchedWrite[]): void {
     for (const write of writes) this.#insert(write);
     this.#writes = new Map([...this.#writes].sort(([a], [b]) => a.order - b.order));
@@ -43,8 +44,8 @@ export class WaitingWrites implements WriteLocation {
   }
 
   /**
-   * Calls `tryRoute` for each write in order, and removes those for which it returns true. A write does not count
-   * towards the backlog during its `tryRoute` call.
+   * Calls `tryRoute` for each write in order, and removes those for which it returns true. A write leaves the backlog
+   * before its `tryRoute` call, because the pipeline that accepts it counts it again.
    */
   routeAll(tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean): void {
     for (const [call, commands] of this.#writes) {
@@ -54,12 +55,14 @@ export class WaitingWrites implements WriteLocation {
     }
   }
 
+  /** Removes a call that timed out or was aborted. */
   withdraw(call: WriteCall): 'not-applied' {
     this.#writes.delete(call);
     this.#backlog.remove(call);
     return 'not-applied';
   }
 
+  /** The cause to report if a waiting call times out. */
   get lastError(): EraftError | undefined {
     if (!this.#channel.isUp) return this.#channel.lastDownReason;
     const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
