@@ -5,6 +5,7 @@ import type { Credentials } from '../kv/auth/access-control.js';
  * header is missing or malformed. Returns undefined if neither is usable.
  */
 export function parseCredentials(authorization: string, certificate?: string): Credentials | undefined {
+  // In the result, `user` is empty if a token or certificate identifies the user by itself.
   const [, scheme, token] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? [];
   if (token === undefined) return certificate === undefined ? undefined : { user: '', secret: '', certificate };
   if (scheme?.toLowerCase() === 'bearer') return { user: '', secret: token };

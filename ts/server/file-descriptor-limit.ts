@@ -8,10 +8,11 @@ import { readFileSync } from 'node:fs';
 const RESERVED_FRACTION = 0.25;
 
 /**
- * Returns `requested`, capped so that client connections use at most three quarters of the process's file descriptors.
- * A node fails if it cannot open its next file. On systems without /proc, the limit is assumed to be high enough.
+ * Returns the connection limit `requested`, capped so that client connections use at most three quarters of the
+ * process's file descriptors. The rest is reserved because a node fails if it cannot open a storage file. On systems
+ * without /proc, `requested` is returned unchanged.
  *
- * @param listenerCount - The number of listeners that share the descriptors equally.
+ * @param listenerCount - The number of listening ports that share the client descriptors equally.
  */
 export function clampToDescriptorLimit(requested: number, listenerCount = 1): number {
   let limits: string;
@@ -20,7 +21,7 @@ export function clampToDescriptorLimit(requested: number, listenerCount = 1): nu
   } catch {
     return requested;
   }
-  // 'unlimited' does not match
+  // If the limit is 'unlimited', the pattern does not match.
   const openFilesMax = Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY);
   return Math.min(requested, Math.max(1, Math.floor((openFilesMax * (1 - RESERVED_FRACTION)) / listenerCount)));
 }

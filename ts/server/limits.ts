@@ -1,4 +1,5 @@
-// The resource limits of a server. All are configurable, and none is part of a wire or disk format.
+// The resource limits of a server. All are configurable, and none is part of a wire or disk format. A "frame" is one
+// message of the binary WebSocket protocol. A connection is "paused" while the server does not read its requests.
 
 import { assertSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
@@ -10,8 +11,8 @@ export interface ServerLimits {
   /** The limit on TCP connections, including idle ones. Further connections are closed immediately. Default: 8,192. */
   readonly socketsMax: number;
   /**
-   * The time allowed from the upgrade to a valid hello frame, or for a Redis client to send a required AUTH. Default:
-   * 5,000 ms.
+   * The time that a new client has to send its first valid frame (`hello`) over WebSocket, or a required AUTH over
+   * Redis. Default: 5,000 ms.
    */
   readonly handshakeMs: number;
   /**
@@ -24,8 +25,8 @@ export interface ServerLimits {
   /** The limit on the bytes of one connection's unanswered frames. Default: 64 MiB. */
   readonly bytesInFlightMax: number;
   /**
-   * The same limit for all connections together. It also covers partly received HTTP bodies and queued frames. Default:
-   * 128 MiB.
+   * The limit on the bytes of unanswered frames of all connections together. It also covers partly received HTTP
+   * bodies, and the frames that are queued on paused connections. Default: 128 MiB.
    */
   readonly bytesInFlightTotalMax: number;
   /**
@@ -33,7 +34,7 @@ export interface ServerLimits {
    * until clients have read more. Default: 64 MiB.
    */
   readonly unreadBytesTotalMax: number;
-  /** The server stops reading a connection's requests while its unread responses exceed this size. Default: 4 MiB. */
+  /** The server pauses a connection while its unread responses exceed this size. Default: 4 MiB. */
   readonly pauseBytes: number;
   /** The server closes a connection whose unread responses exceed this size. Default: 64 MiB. */
   readonly bufferedBytesMax: number;
@@ -58,8 +59,8 @@ export interface ServerLimits {
    */
   readonly httpBodyBytesMax: number;
   /**
-   * WebSocket clients are pinged, and disconnected after being silent for this long. A multiple of 4, from 8 to 960.
-   * Default: 60 seconds.
+   * WebSocket clients are pinged, and disconnected after being silent for this long. uWebSockets.js requires a multiple
+   * of 4, from 8 to 960. Default: 60 seconds.
    */
   readonly idleSeconds: number;
   /** An HTTP connection is closed if the client reads no part of a response for this long. Default: 30,000 ms. */
@@ -81,7 +82,7 @@ export const DEFAULT_SERVER_LIMITS: ServerLimits = {
   connectionsMax: 4_096,
   socketsMax: 8_192,
   handshakeMs: 5_000,
-  // 4 × LIMITS.sessionWindow, the number of unacknowledged write batches that a client may have per session
+  // Four times the number of unacknowledged write batches that one client session may have (LIMITS.sessionWindow).
   framesInFlightMax: 1_024,
   watchesMax: 16_384,
   bytesInFlightMax: 64 * MiB,

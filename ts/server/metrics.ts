@@ -41,6 +41,7 @@ class CallbackMetric {
   readonly name: string;
   readonly help: string;
   readonly type: MetricType;
+  /** Required by prom-client, which uses it to combine the values of several processes. */
   readonly aggregator = 'sum';
   readonly #read: () => readonly Sample[];
 
@@ -66,6 +67,10 @@ export interface MetricsSources {
   readonly logger: Logger;
 }
 
+/**
+ * The Raft roles, and the states in which a node does not take part in Raft. An `uninitialized` node is new and has yet
+ * to confirm its identity. `identityMismatch` means that the cluster knows another data directory under its id.
+ */
 const ROLES = [
   'leader',
   'follower',
@@ -77,8 +82,8 @@ const ROLES = [
   'failed',
 ] as const;
 /**
- * These series are exported from the start, because Prometheus cannot detect an increase in the first sample of a
- * series.
+ * Rejection counts that are exported as 0 before the first rejection. Otherwise the series would start at 1, and
+ * Prometheus would not see that first increase.
  */
 const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
   ERAFT_OVERLOADED: 0,
@@ -90,6 +95,9 @@ const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
 export class Metrics {
   readonly #registry = new Registry();
   readonly #sources: MetricsSources;
+  /**
+   * The node's counters at the latest scrape. The callbacks receive them as `snapshot`, which is not a Raft snapshot.
+   */
   #snapshot: MetricsSnapshot;
 
   constructor(sources: MetricsSources) {
@@ -105,7 +113,7 @@ export class Metrics {
     if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
 
-  /** Renders all metrics from one snapshot of the node's counters. */
+  /** Renders all metrics from one reading of the node's counters. */
   async read(): Promise<{ type: string; text: string }> {
     this.#snapshot = this.#sources.node.metrics();
     return { type: this.#registry.contentType, text: await this.#registry.metrics() };
@@ -127,6 +135,9 @@ export class Metrics {
     );
   }
 
+  /**
+   * The role, term, leader and indexes are those of the meta group, the Raft group that stores the cluster's metadata.
+   */
   #registerRaft(): void {
     const roleSamples = (): Sample[] =>
       ROLES.map((name) => ({ value: this.#snapshot.role === name ? 1 : 0, labels: { role: name } }));
@@ -397,6 +408,7 @@ export class Metrics {
   #rejectionSamples(): Sample[] {
     const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#snapshot.rejected }));
     for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
+    // The HTTP API counts only its responses with status 429.
     const { rejected } = this.#sources.http;
     if (rejected > 0) sum.set('ERAFT_OVERLOADED', (sum.get('ERAFT_OVERLOADED') ?? 0) + rejected);
     return [...sum].map(([code, value]) => ({ value, labels: { code } }));

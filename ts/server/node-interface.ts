@@ -27,8 +27,9 @@ export interface ServedSnapshots {
   compact(): Promise<ServedSnapshot>;
 }
 
-/** The part of KvService that the server uses. */
+/** The part of KvService, the node's request handler, that the server uses. */
 export interface ServedService {
+  /** Authenticates clients. */
   readonly access: AccessControl;
   readonly clusterId: string;
   readonly nodeId: number;
@@ -44,9 +45,10 @@ export interface ServedService {
   handle(frame: Uint8Array, requester: Requester): void;
   /** Resumes reads that were postponed because their clients had too many unread responses. */
   resumeReads(): void;
+  /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
-  /** Adds the fields that `fields` returns to the node's status. It replaces any previously registered function. */
+  /** Registers a function whose fields are added to the node's status. A later call replaces the function. */
   setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */
@@ -61,7 +63,7 @@ export interface ServedService {
   backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
 }
 
-/** The part of KvNode that the server uses. */
+/** The part of KvNode, a running node, that the server uses. */
 export interface ServedNode {
   readonly service: ServedService;
   metrics(): MetricsSnapshot;

@@ -4,9 +4,8 @@
 export const ITEM_OVERHEAD_BYTES = 256;
 
 /**
- * One memory limit for the requests of all connections. As in `ResponseMemory`, a connection may hold no more than the
- * amount that is still free. Busy connections therefore cannot take all of it, and a new connection can still make
- * progress.
+ * One memory limit for the requests of all connections. A connection may hold no more than the amount that is still
+ * free. Busy connections therefore cannot take all of the memory, and a new connection can still make progress.
  */
 export class RequestMemory {
   readonly bytesMax: number;
@@ -17,7 +16,7 @@ export class RequestMemory {
   }
 
   /**
-   * Reserves `bytes`. Returns false, and reserves nothing, if the connection would exceed its share.
+   * Reserves `bytes`. Returns false, and reserves nothing, if less than `connectionBytes` would remain free.
    *
    * @param connectionBytes - The bytes that the same connection has already reserved.
    */

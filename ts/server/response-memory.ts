@@ -24,9 +24,9 @@ interface ReaderState {
 export class ResponseMemory {
   readonly bytesMax: number;
   usedBytes = 0;
-  /** Called whenever a client has read data. */
+  /** Called whenever a client has read data, so that the node can resume work that it postponed for lack of memory. */
   onRead: () => void = () => undefined;
-  /** Ordered by `lastReadAt`, oldest first. */
+  /** The connections that have unread responses. Ordered by `lastReadAt`, oldest first. */
   readonly #readers = new Map<object, ReaderState>();
   readonly #clock: Clock;
   #isEvictionScheduled = false;
@@ -37,9 +37,12 @@ export class ResponseMemory {
   }
 
   /**
-   * Returns the send capacity of a connection that has `unreadBytes` outstanding. A client that has read nearly
-   * everything still gets small responses when the memory is exhausted, so that it need not wait for stalled clients to
-   * be disconnected. The number of such clients is limited, so that this exception adds at most `bytesMax`.
+   * Returns the send capacity of a connection that has `unreadBytes` outstanding: responses of `any` size, only `small`
+   * ones (up to SMALL_RESPONSE_BYTES), or `none`.
+   *
+   * A client that has read nearly everything still gets small responses when the memory is exhausted, so that it need
+   * not wait for stalled clients to be disconnected. Each such client can hold up to 2 × SMALL_RESPONSE_BYTES: its
+   * unread bytes and one more response. Their number is limited, so that together they add at most `bytesMax`.
    */
   sendCapacityFor(unreadBytes: number): SendCapacity {
     if (unreadBytes < this.bytesMax - this.usedBytes) return 'any';
@@ -80,7 +83,7 @@ export class ResponseMemory {
     this.#clock.after(EVICTION_DELAY_MS, () => {
       this.#isEvictionScheduled = false;
       const now = this.#clock.now();
-      let remainingBytes = this.usedBytes; // tracked locally, because some connections report their close later
+      let remainingBytes = this.usedBytes; // `usedBytes` may drop only later, when a connection reports its close
       for (const { bytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
         if (remainingBytes < this.bytesMax || now - lastReadAt < EVICTION_DELAY_MS) break;
         remainingBytes -= bytes;

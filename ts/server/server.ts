@@ -4,9 +4,9 @@
 // The server counts and limits WebSocket frames and passes them to the node's KvService without decoding their bodies.
 // HTTP handlers use the KeyValue API. The server contains no Raft or storage logic.
 //
-// It may import ts/kv, ts/doctor, ts/client and lower layers. Only the HTTP backends import uWebSockets.js and ws.
-// After this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts
-// (backends).
+// This directory may import ts/kv, ts/doctor, ts/client and lower layers. An "HTTP backend" wraps the library that
+// serves HTTP and WebSocket, uWebSockets.js or node:http with ws. No other code here imports those libraries. After
+// this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts.
 import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
@@ -37,7 +37,7 @@ export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
 /**
- * How long a shutdown waits for clients to move to the new leader. It exceeds the time that they need (see
+ * How long a shutdown waits for clients to move to the new leader. Clients normally need less time than this (see
  * ts/client/transport/network-transport.ts).
  */
 const CLIENT_MIGRATION_MS = 300;
@@ -61,11 +61,13 @@ export interface ServerOptions {
 export class Server implements AsyncDisposable {
   readonly host: string;
   readonly #backend: HttpBackend;
+  /** Tracks all WebSocket connections, and owns the memory limits that they share with the HTTP API. */
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
   #redis: RedisServer | undefined;
   #kv: KeyValue | undefined;
+  /** Samples metrics for the charts of the web console. */
   #trendRecorder: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
@@ -90,7 +92,8 @@ export class Server implements AsyncDisposable {
     const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT_LOGGER } = options;
     const hub = new ConnectionHub(limits, logger);
     const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
-    const socketsMax = clampToDescriptorLimit(limits.socketsMax, options.redis === undefined ? 1 : 2);
+    const listenerCount = options.redis === undefined ? 1 : 2;
+    const socketsMax = clampToDescriptorLimit(limits.socketsMax, listenerCount);
     const backend = await openBackend(
       server,
       { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
@@ -127,6 +130,8 @@ export class Server implements AsyncDisposable {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
     const { responseMemory } = this.#hub;
+    // The in-process client of the HTTP handlers. The callback tells the node how large a response it may produce now.
+    // This client buffers nothing itself, so it has 0 unread bytes.
     const kv = new KeyValueClient({ transport: new LocalTransport(service, () => responseMemory.sendCapacityFor(0)) });
     const metrics = new Metrics({
       node,
@@ -152,6 +157,7 @@ export class Server implements AsyncDisposable {
     });
     this.#hub.attach(service);
     this.#redis?.attach(service);
+    // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
   }
 
@@ -196,7 +202,7 @@ async function openRedis(
   tls?: TlsContext,
 ): Promise<RedisServer> {
   const { RedisServer } = await import('./redis/server.js');
-  const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, 2);
+  const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, /* listenerCount */ 2);
   const redisServer = new RedisServer({
     ...addresses,
     tls,

@@ -7,6 +7,7 @@ import type { NodeStatus } from '../proto/status.js';
 import type { ServedService } from './node-interface.js';
 
 export class TrendRecorder {
+  /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
   readonly #service: ServedService;
   readonly #clock: Clock;
@@ -36,6 +37,7 @@ export class TrendRecorder {
     const statuses = await this.#service.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
+    // `vitals` are a node's health measurements. This node's own supply the timestamp of the point.
     const ownVitals = statuses.find(({ id }) => id === this.#service.nodeId)?.vitals;
     if (ownVitals !== undefined)
       this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);

@@ -17,16 +17,18 @@ export interface BackendOptions {
   /** The path that accepts WebSocket connections. */
   readonly webSocketPath: string;
   /**
-   * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on uws.
+   * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on `uws`.
    */
   readonly frameBytesMax: number;
   /** A WebSocket connection is closed if its send buffer would exceed this size. */
   readonly bufferedBytesMax: number;
-  /** A paused connection is closed if more than this many bytes of frames arrive. */
+  /**
+   * A connection is closed if more than this many bytes of frames arrive while it is paused (`BackendSocket.pause`).
+   */
   readonly pausedBytesMax: number;
   /**
-   * A WebSocket connection is closed if nothing, not even a pong, arrives for this long. A multiple of 4, from 8 to
-   * 960.
+   * A WebSocket connection is closed if nothing, not even a pong, arrives for this long. uWebSockets.js requires a
+   * multiple of 4, from 8 to 960.
    */
   readonly idleSeconds: number;
   /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
@@ -39,7 +41,8 @@ export interface BackendOptions {
   /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
   readonly httpRequestMs: number;
   /**
-   * The server-wide memory limit that partly received bodies, and frames queued on paused connections, count against.
+   * The server-wide memory limit for requests. Partly received bodies and the queued frames of paused connections count
+   * against it.
    */
   readonly requestMemory: RequestMemory;
 }
@@ -59,11 +62,11 @@ export interface BackendRequest {
   /** Returns the header with this lower-case name, or an empty string if it is absent. */
   header(name: string): string;
   /**
-   * Reads the whole body into a buffer that the caller owns. Call it at most once, before the handler returns or
-   * awaits. A body that is not requested is read and discarded, because closing the socket early could lose the
-   * response.
+   * Reads the whole body into a buffer that the caller owns. Call it at most once, before `onRequest` returns or
+   * awaits. If it is never called, the backend reads and discards the body, because closing the socket early could lose
+   * the response.
    *
-   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if the request memory is
+   * @throws EraftError ERAFT_FRAME_TOO_LARGE if the body exceeds `bytesMax`; ERAFT_OVERLOADED if `requestMemory` is
    *   exhausted; ERAFT_ABORTED if the client disconnects first.
    * @throws HttpProblem REQUEST_TOO_SLOW if the body does not arrive within `httpRequestMs`.
    */
@@ -106,7 +109,7 @@ export interface BackendResponse {
   abortStream(finalChunk: string): void;
 }
 
-/** One WebSocket connection. Every method is a no-op once it is closed. */
+/** One WebSocket connection. A "frame" is one whole WebSocket message. Every method is a no-op after the close. */
 export interface BackendSocket {
   readonly remote: string;
   /** The Authorization header of the upgrade request. */

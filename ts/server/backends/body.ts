@@ -7,6 +7,7 @@ export interface BodyOptions {
   readonly bytesMax: number;
   /** The time allowed until the last byte arrives. */
   readonly timeoutMs: number;
+  /** The memory limit that the requests of all connections share. */
   readonly requestMemory: RequestMemory;
 }
 
@@ -36,7 +37,8 @@ export class BodyCollector {
     if (this.#settled || chunk.length === 0) return;
     const { bytesMax, requestMemory } = this.#options;
     if (this.#bytes + chunk.length > bytesMax) this.#fail(bodyTooLargeError(this.#bytes + chunk.length, bytesMax));
-    else if (requestMemory.tryReserve(chunk.length, this.#bytes)) {
+    // The more a body already holds, the more memory must remain free for other requests.
+    else if (requestMemory.tryReserve(chunk.length, /* connectionBytes */ this.#bytes)) {
       this.#bytes += chunk.length;
       this.#chunks.push(chunk);
     } else {

@@ -1,4 +1,4 @@
-// Errors that both HTTP backends use.
+// Errors that both HTTP backends (uWebSockets.js and node:http) use.
 import { EraftError } from '../../base/errors.js';
 import { HttpProblem } from '../http/problem.js';
 
@@ -37,7 +37,14 @@ export function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
 /** A 408 response that also closes the slow client's connection. */
 export function bodyTimeoutError(timeoutMs: number): HttpProblem {
   const explanation = `the request body did not arrive within ${timeoutMs} ms`;
-  return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', explanation, {}, { Connection: 'close' });
+  return new HttpProblem(
+    408,
+    'REQUEST_TOO_SLOW',
+    'not-applied',
+    explanation,
+    /* extraFields */ {},
+    { Connection: 'close' },
+  );
 }
 
 /** Stops the request's handler. The error is never sent, because the client is gone. */

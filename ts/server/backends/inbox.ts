@@ -1,10 +1,12 @@
-// Queues frames that arrive while a connection is paused. Neither uWebSockets.js nor ws can stop at a frame boundary.
+// Queues the WebSocket frames that arrive while a connection is paused. This is needed because neither WebSocket
+// library (uWebSockets.js or ws) can stop reading at a frame boundary.
 import { copySlice } from '../../proto/table-reader.js';
 import { ITEM_OVERHEAD_BYTES, type RequestMemory } from '../request-memory.js';
 
 /** Delivers frames in order. While paused, it queues up to `bytesMax` bytes of them. */
 export class FrameInbox {
   readonly #bytesMax: number;
+  /** The memory limit that all connections share. Queued frames count against it. */
   readonly #requestMemory: RequestMemory;
   readonly #deliver: (bytes: Uint8Array, isBinary: boolean) => void;
   #paused = false;
@@ -28,7 +30,9 @@ export class FrameInbox {
       this.#deliver(bytes, isBinary);
       return true;
     }
+    // The overhead stands for the queue's own memory per frame, so that tiny frames are limited too.
     const cost = bytes.length + ITEM_OVERHEAD_BYTES;
+    // The more this connection already holds, the more shared memory `tryReserve` keeps free for other connections.
     if (this.#queuedBytes + cost > this.#bytesMax || !this.#requestMemory.tryReserve(cost, this.#queuedBytes))
       return false;
     this.#queuedBytes += cost;

@@ -24,13 +24,15 @@ export async function openBackend(
   handlers: BackendHandlers,
   logger: Logger,
 ): Promise<HttpBackend> {
-  // `auto` avoids uWebSockets.js in two cases. In a worker thread, terminating the worker would abort the whole
-  // process. With TLS, it cannot read client certificates, so merely installing it would lock those clients out.
+  // `auto` avoids uWebSockets.js in two cases. In a worker thread, the library aborts the whole process when the worker
+  // is terminated. With TLS, the library cannot read client certificates, so merely installing it would lock out the
+  // clients that authenticate with one.
   if (choice === 'ws' || (choice === 'auto' && (!isMainThread || options.tls !== undefined)))
     return openWsBackend(options, handlers);
   try {
     return await openUwsBackend(options, handlers);
   } catch (error) {
+    // ERAFT_CONFIG means that uWebSockets.js is missing or unusable, so `auto` falls back to the built-in server.
     if (choice === 'uws' || !(EraftError.is(error) && error.code === 'ERAFT_CONFIG')) throw error;
     if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_MODULE_NOT_FOUND') {
       logger.info('using the built-in web server; for a faster one, see "The web server" in docs/operations.md');

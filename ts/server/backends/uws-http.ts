@@ -1,4 +1,5 @@
-// HTTP requests and responses on uWebSockets.js. backends/uws.ts lists the library's pitfalls.
+// Adapts the requests and responses of uWebSockets.js to the HTTP backend interface. "Native" objects are those of the
+// library. backends/uws.ts lists its pitfalls.
 import { STATUS_CODES } from 'node:http';
 import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import { BodyCollector } from './body.js';
@@ -48,6 +49,7 @@ export class UwsBackendRequest implements BackendRequest {
     const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
     this.#response.setAbortListener(() => body.abort());
     this.#native.onData((chunk, isLast) => {
+      // Copy the chunk, because it is valid only during this callback.
       body.append(new Uint8Array(chunk.slice(0)));
       if (isLast) body.end();
     });
@@ -73,8 +75,9 @@ export class UwsBackendResponse implements BackendResponse {
   readonly #idleMs: number;
   /** True once the handler has supplied the whole response. Part of it may still be unsent. */
   #ended = false;
-  /** True once the native response is invalid and must not be called. */
+  /** True once the native response has ended or was aborted. It must not be called after that. */
   #finished = false;
+  /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
   #abortListener: (() => void) | undefined;
   #resolveDrained: (() => void) | undefined;
   #resolveFinished: (() => void) | undefined;
@@ -110,9 +113,9 @@ export class UwsBackendResponse implements BackendResponse {
     this.#native.cork(() => {
       this.#writeHead(status, headers);
       if (!this.#headOnly) this.#native.end(bytes, closeConnection);
-      else if (closeConnection) this.#native.endWithoutBody(bytes.length, true);
-      // Set the length as a header. If it is passed as an argument, uWebSockets.js aborts the connection at the next
-      // request.
+      else if (closeConnection) this.#native.endWithoutBody(bytes.length, closeConnection);
+      // Set the length as a header. If the length is passed to `endWithoutBody` instead, uWebSockets.js aborts the
+      // connection at the next request.
       else this.#native.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
     });
     this.#finish();
@@ -120,6 +123,7 @@ export class UwsBackendResponse implements BackendResponse {
 
   #sendWithBackpressure(status: number, headers: ResponseHeaders, body: Uint8Array): void {
     let sent = 0;
+    // Returns false if the socket did not accept all remaining bytes. uWebSockets.js then calls `onWritable` again.
     const writeMore = (): boolean => {
       const [accepted, ended] = this.#native.tryEnd(body.subarray(sent), body.length);
       if (ended) {
@@ -156,7 +160,8 @@ export class UwsBackendResponse implements BackendResponse {
     this.#native.cork(() => {
       canWriteMore = this.#native.write(chunk);
     });
-    // Only another write resets the idle timeout of uWebSockets.js, and shows whether the buffer has drained.
+    // Report a drain periodically even if none happened, so that the handler writes again. Only a write resets the idle
+    // timeout of uWebSockets.js, and its result shows whether the buffer has really drained.
     if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());
     else {
       this.#lastProgressAt = performance.now();

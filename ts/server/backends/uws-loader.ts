@@ -25,6 +25,7 @@ export interface UwsResponse {
    * Writes as much as fits of a body of `total` bytes. Returns [the whole chunk was accepted, the response has ended].
    */
   tryEnd(chunk: Uint8Array, total: number): [boolean, boolean];
+  /** Returns the number of body bytes that have been written so far. */
   getWriteOffset(): number;
   close(): UwsResponse;
   onWritable(handler: (offset: number) => boolean): UwsResponse;
@@ -46,6 +47,7 @@ export interface UwsSocket<T> {
   getUserData(): T;
 }
 
+/** The options and event handlers of a WebSocket route. `T` is the type of each socket's user data. */
 export interface UwsBehavior<T> {
   maxPayloadLength: number;
   maxBackpressure: number;
@@ -62,12 +64,13 @@ export interface UwsBehavior<T> {
 
 export interface UwsApp {
   /**
-   * `change` is 1 when a TCP connection opens and -1 when it closes. The close of an upgraded connection is not
-   * reported.
+   * Observes TCP connections: `change` is 1 when one opens and -1 when one closes. The close of a connection that was
+   * upgraded to WebSocket is not reported.
    */
   filter(handler: (response: UwsResponse, change: number) => void): UwsApp;
   ws<T>(pattern: string, behavior: UwsBehavior<T>): UwsApp;
   any(pattern: string, handler: (response: UwsResponse, request: UwsRequest) => void): UwsApp;
+  /** `token` identifies the listening socket, and is falsy if the port could not be bound. */
   listen(host: string, port: number, options: number, listening: (token: unknown) => void): UwsApp;
   close(): UwsApp;
 }
@@ -78,6 +81,7 @@ export interface Uws {
   SSLApp(options: { cert_file_name: string; key_file_name: string }): UwsApp;
   us_listen_socket_close(token: unknown): void;
   us_socket_local_port(token: unknown): number;
+  /** The value of `UwsBehavior.compression` that turns compression off. */
   readonly DISABLED: number;
   readonly LIBUS_LISTEN_EXCLUSIVE_PORT?: number;
 }
@@ -89,8 +93,8 @@ export interface Uws {
 export const LISTEN_EXCLUSIVELY = 1;
 
 /**
- * The name is not a literal in `import()`, so that bundlers do not try to resolve it in every program that imports
- * eraft.
+ * A constant instead of a literal in `import()`, so that bundlers do not try to resolve this optional package in every
+ * program that imports eraft.
  */
 const PACKAGE_NAME = 'uWebSockets.js';
 

@@ -1,4 +1,4 @@
-// The HTTP backend on uWebSockets.js, in the build that loads on Node 20. The library's pitfalls and their workarounds:
+// The HTTP backend on uWebSockets.js. The library's pitfalls and their workarounds:
 // - A pending request without an onAborted handler crashes the process, so that handler is set first.
 // - Using a response or socket after it has ended throws, so `#isUnwritable` or `#ws` is checked before every use.
 // - A message's bytes are valid only during its callback, so they are copied if they are needed later.
@@ -26,12 +26,17 @@ import {
   type UwsSocket,
 } from './uws-loader.js';
 
-/** With port 0, another process can take the probed port before it is bound. This limits the number of attempts. */
+/**
+ * With port 0, `probePort` finds a free port, which another process can take before it is bound. This limits the
+ * attempts.
+ */
 const PORT_ATTEMPTS_MAX = 8;
+/** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
+const SEND_DROPPED = 2;
 
 /**
- * Per-socket data. uWebSockets.js copies this object's fields, so the connection is a field instead of the object
- * itself.
+ * Per-socket data. uWebSockets.js makes a shallow copy of this object, so the connection is wrapped in it to keep its
+ * identity.
  */
 interface UserData {
   readonly connection: UwsConnection;
@@ -50,7 +55,7 @@ export async function openUwsBackend(options: BackendOptions, handlers: BackendH
 class UwsBackend implements HttpBackend {
   readonly kind = 'uws';
   readonly #uws: Uws;
-  /** The app that is currently listening. */
+  /** The app (uWebSockets.js's name for a server instance) that is currently listening. */
   #app: UwsApp;
   /** All open apps, including those with an old certificate, and their connection counts. */
   readonly #apps = new Map<UwsApp, { sockets: number }>();
@@ -94,6 +99,7 @@ class UwsBackend implements HttpBackend {
         setImmediate(() => connection.onDrain());
       },
       close: (socket, code) => {
+        // `app.filter` reports opened and closed sockets, except for the close of a WebSocket.
         appStats.sockets -= 1;
         this.#socketCount -= 1;
         socket.getUserData().connection.onClose(code);
@@ -123,6 +129,7 @@ class UwsBackend implements HttpBackend {
       if (probe.error === undefined) this.#listenAt(probe.port);
       // Another process may have taken the port after the probe.
       const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
+      // On success, the loop's condition ends the loop.
       if (this.#listenSocket || shouldRetry) continue;
       this.#closed = true;
       this.#app.close();
@@ -132,7 +139,8 @@ class UwsBackend implements HttpBackend {
   }
 
   /**
-   * Moves the port to a new app with the current certificate. Throws if that fails, so that the TLS watcher retries.
+   * Moves the port to a new app with the current certificate. Throws if that fails, so that `TlsContext.watch` calls
+   * this method again.
    */
   #reloadCertificate(): void {
     const newApp = this.#newApp();
@@ -181,7 +189,7 @@ class UwsBackend implements HttpBackend {
       response
         .writeStatus(statusLine(rejection.status))
         .writeHeader('Content-Type', 'text/plain')
-        .end(rejection.body, true);
+        .end(rejection.body, /* closeConnection */ true);
       return;
     }
     response.upgrade(
@@ -269,8 +277,7 @@ class UwsConnection implements BackendSocket {
     const sendAll = (): void => {
       for (const frame of frames) {
         if (this.#ws === undefined) return;
-        // `true` sends a binary message. The result 2 means that the message was dropped.
-        if (ws.send(frame, true) === 2) {
+        if (ws.send(frame, /* isBinary */ true) === SEND_DROPPED) {
           accepted = false;
           return;
         }
@@ -278,7 +285,8 @@ class UwsConnection implements BackendSocket {
     };
     if (frames.length === 1) sendAll();
     else ws.cork(sendAll); // combines the frames into one write
-    // uWebSockets.js would close the socket only in its next turn, and no later frame may be sent after a dropped one.
+    // uWebSockets.js would close the socket only in a later event-loop iteration. Close it now, because no frame may be
+    // sent after a dropped one.
     if (!accepted) this.terminate();
     return accepted;
   }

@@ -1,4 +1,5 @@
-// Adapts the requests and responses of node:http to the HTTP backend interface.
+// Adapts the requests and responses of node:http to the HTTP backend interface. The `Ws` prefix names the backend,
+// which combines node:http with the `ws` package.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
@@ -9,6 +10,7 @@ export class WsBackendRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
+  /** The common name of the client's verified TLS certificate. */
   readonly certificate: string | undefined;
   readonly #request: IncomingMessage;
   readonly #options: BackendOptions;
@@ -41,6 +43,7 @@ export class WsBackendRequest implements BackendRequest {
     request.on('data', (chunk: Buffer) => body.append(chunk));
     request.on('end', () => body.end());
     request.on('error', (cause) => body.abort(cause));
+    // 'close' also follows a normal 'end'. The body is complete by then, so `abort` does nothing.
     request.on('close', () => body.abort());
     return body.result;
   }
@@ -134,6 +137,7 @@ export class WsBackendResponse implements BackendResponse {
   }
 
   #wakeWaiters(): void {
+    // The client has caught up, so turn the idle timeout off while the handler produces more data.
     if (!this.#ended) this.#socket.setTimeout(0);
     const waiters = this.#waiters;
     this.#waiters = [];
@@ -146,7 +150,8 @@ export class WsBackendResponse implements BackendResponse {
     this.#finished = true;
     this.#pendingResponses.delete(this);
     const { writableFinished, shouldKeepAlive } = this.#response;
-    // Node.js also reports a response as finished if the connection was destroyed while it was being sent.
+    // Node.js also sets `writableFinished` if the connection was destroyed while the response was being sent. A
+    // destroyed socket that should have been kept alive reveals that case.
     if (!writableFinished || (shouldKeepAlive && this.#socket.destroyed)) {
       this.aborted = true;
       this.onAborted?.();

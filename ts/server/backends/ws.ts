@@ -10,7 +10,7 @@ import { listenError } from './errors.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
 import { splitUrl, WsBackendRequest, WsBackendResponse } from './ws-http.js';
 
-/** Fits a percent-encoded key of the maximum size in addition to ordinary headers. */
+/** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
 const HEADER_BYTES_MAX = 32 * 1024;
 const HEADER_TIMEOUT_MS = 10_000;
 /** The interval at which node:http checks for requests that have timed out. */
@@ -22,7 +22,7 @@ const TIMEOUT_CHECK_INTERVAL_MS = 2_000;
  * allows.
  */
 class WebSocketOnlyUpgradeMessage extends IncomingMessage {
-  declare isUpgradeOffered: boolean; // `declare`, because the base constructor sets it before fields are initialized
+  declare isUpgradeOffered: boolean; // `declare`, because an initializer would erase what the base constructor set
 
   get upgrade(): boolean {
     return this.isUpgradeOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
@@ -52,6 +52,7 @@ class WsBackend implements HttpBackend {
   /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
   readonly #certificateNames = new WeakMap<Socket, string | undefined>();
   #tlsAcceptor: TlsAcceptor | undefined;
+  /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
 
   constructor(options: BackendOptions, handlers: BackendHandlers) {
@@ -75,6 +76,7 @@ class WsBackend implements HttpBackend {
       maxPayload: options.frameBytesMax,
     });
     this.#http.on('request', (request, response) => {
+      // Without TLS there is no certificate, so the lookup is skipped.
       const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
       handlers.onRequest(
         new WsBackendRequest(request, options, certificate),
@@ -114,6 +116,7 @@ class WsBackend implements HttpBackend {
     const httpListeners = this.#http.listeners('connection');
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
+      // Limits the connections that are still in their TLS handshake.
       pendingMax: this.#options.socketsMax / 4,
       onAccepted: (socket) => {
         this.#certificateNames.set(socket, authenticatedClientName(socket));
@@ -208,6 +211,7 @@ class WsConnection implements BackendSocket {
   readonly #ws: WebSocket;
   readonly #socket: Duplex;
   readonly #bufferedBytesMax: number;
+  /** Queues the frames that arrive while the connection is paused. */
   readonly #inbox: FrameInbox;
   readonly #onWritten: () => void;
   #events: ConnectionEvents | undefined;
@@ -274,6 +278,7 @@ class WsConnection implements BackendSocket {
   }
 
   resume(): void {
+    // The inbox delivers its queued frames, and returns false if one of them paused the connection again.
     if (this.#inbox.resume() && this.#isOpen) this.#ws.resume();
   }
 

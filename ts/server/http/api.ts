@@ -36,6 +36,7 @@ import { adaptErrorForEventSource, watch } from './watch.js';
 export interface HttpStats {
   requests: number;
   inFlight: number;
+  /** Requests that got status 429 (overloaded). */
   rejected: number;
 }
 
@@ -136,10 +137,10 @@ export class HttpApi {
     response.onAborted = () => abort.abort();
     let result: HttpResponse | undefined;
     try {
-      // Do not await anything before this call: the body must be requested in the turn in which the request arrived.
+      // Do not await anything before this call: the backend discards a body that is not requested synchronously.
       result = await this.#dispatch(request, response, abort.signal);
     } catch (error) {
-      result = errorResponse(error, request.header('idempotency-key') !== '');
+      result = errorResponse(error, /* isIdempotent */ request.header('idempotency-key') !== '');
       if (result.status === 429) this.stats.rejected += 1;
       if (result.status === 500 || response.started) {
         this.#logger.error('HTTP request failed', {
@@ -154,10 +155,11 @@ export class HttpApi {
     else if (result !== undefined && !response.aborted) {
       const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
       response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
+      // Count the body as unread until it is sent. The callback disconnects a stalled client if memory runs out.
       this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
     }
     await response.finished();
-    this.#responseMemory.setUnreadBytes(response, 0, () => undefined);
+    this.#responseMemory.setUnreadBytes(response, /* unreadBytes */ 0, () => undefined);
     return statusCode;
   }
 
@@ -166,8 +168,8 @@ export class HttpApi {
     response: BackendResponse,
     signal: AbortSignal,
   ): Promise<HttpResponse | undefined> {
-    // The web console's files contain no data, so they skip the origin check. The console must load to show why its
-    // requests are rejected.
+    // The web console's static files contain no user data, so they skip the check for cross-site requests. That lets
+    // the console load and show why its API requests are rejected.
     if (this.#consoleFiles.has(request.path) && isGet(request.method)) return this.#consoleFiles.respond(request);
     const reason = this.checkOrigin(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
@@ -198,6 +200,7 @@ export class HttpApi {
       const { bodyBytesMax, concurrency } = route;
       const body =
         bodyBytesMax > 0 && METHODS_WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
+      // Checks the permissions that the request requires, and charges its size to the user's quota.
       const rejection = caller.authorize(
         requiredHttpPermissions,
         { request, body },
@@ -269,7 +272,7 @@ function buildRoutes({
     [KEY_QUERY_PATH, route(keyHandlers, requests, VALUE_BYTES_MAX)],
     ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
     ['/v1/sessions', route({ POST: openSession }, requests)],
-    // A separate limit, so that a user who exhausts the shared one can still be removed.
+    // `{ ...requests }` is a copy with its own count, so that a user who exhausts `requests` can still be removed.
     [
       '/v1/users',
       route({ GET: listUsers, POST: audited('users', changeUsers) }, { ...requests }, USERS_REQUEST_BYTES_MAX),
@@ -292,16 +295,17 @@ function buildRoutes({
 }
 
 /**
- * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use.
+ * Runs `handle` in a slot of `concurrency`. `isBusy` is true if over half of the slots are in use. The caller's
+ * `fairShare` tracks the slots that its user holds: the more it holds, the more must remain free for other users.
  *
- * @throws ERAFT_OVERLOADED if no slot is free, or if the caller's user already holds its fair share of the slots.
+ * @throws ERAFT_OVERLOADED if no slot is free, or if the remaining ones are reserved for other users.
  */
 async function withConcurrencyLimit(
   concurrency: ConcurrencyLimit | undefined,
   { fairShare }: Caller,
   handle: (isBusy: boolean) => ReturnType<Handler>,
 ): Promise<HttpResponse | undefined> {
-  if (concurrency === undefined) return await handle(false);
+  if (concurrency === undefined) return await handle(/* isBusy */ false);
   if (concurrency.active >= concurrency.max)
     throw new EraftError(
       'ERAFT_OVERLOADED',
@@ -329,7 +333,7 @@ function isGet(method: string): boolean {
 function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
   const allow = [...handlers.keys()].join(', ');
   const message = `${method} is not allowed here; allowed: ${allow}`;
-  return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', message, {}, { Allow: allow });
+  return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', message, /* extraFields */ {}, { Allow: allow });
 }
 
 /** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
@@ -339,6 +343,8 @@ async function openSession(context: RequestContext): Promise<HttpResponse> {
     throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
   rejectIfBusyAndLeaderless(context, query.bytes('key') ?? '');
+  // The optional `key` selects the shard that stores the session.
   const session = await deps.idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
+  // A session's writes are numbered from 1, so this is the Idempotency-Key of the first one.
   return jsonResponse(201, { session, idempotencyKey: `${session}-1` });
 }

@@ -5,7 +5,10 @@ import type { AuditAction } from '../../kv/auth/audit.js';
 import type { Handler, RequestContext } from './request-context.js';
 import { parseRights } from './users.js';
 
-/** The query parameters that are logged. Any others could contain a secret that was pasted by mistake. */
+/**
+ * The query parameters that are logged. Any others could contain a secret that was pasted by mistake. docs/http.md
+ * describes each one.
+ */
 const AUDITED_PARAMETERS = [
   'id',
   'by',
@@ -21,8 +24,8 @@ const AUDITED_PARAMETERS = [
   'retireMs',
 ];
 /**
- * Matches the id of a node, shard or token. Other values are not logged, because users may pass the token itself by
- * mistake.
+ * Matches the id of a node, shard or access token. An `id` parameter of any other form is not logged, because users may
+ * pass the secret token instead of its id by mistake.
  */
 const ID_PATTERN = /^[0-9a-f]{1,12}$/;
 const VALUE_LENGTH_MAX = 256;
@@ -40,6 +43,7 @@ export function audited(actionName: string, handler: Handler): Handler {
       logOutcome('ok');
       return response;
     } catch (error) {
+      // After a client disconnect (ERAFT_ABORTED) or an unexpected exception, the action may still have taken effect.
       logOutcome(EraftError.is(error) && error.code !== 'ERAFT_ABORTED' ? error.code : 'unknown');
       throw error;
     }
@@ -57,6 +61,7 @@ function auditActionOf(actionName: string, { request, body }: RequestContext): A
     name,
     text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, VALUE_LENGTH_MAX),
   ]);
+  // Among audited requests, only those that add or update a user have a body. It lists the user's access rights.
   const details = { ...Object.fromEntries(redacted), ...(body.length > 0 && { rights: parseRights(body) }) };
   return { action: /^[a-z]{1,16}$/.test(op) ? `${actionName}.${op}` : actionName, details };
 }

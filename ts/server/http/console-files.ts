@@ -1,5 +1,5 @@
-// Serves the built files of the web console. They contain no data and are needed to sign in, so they require no
-// authentication.
+// Serves the static files of the web console, the node's browser interface. They contain no user data and are needed to
+// sign in, so they require no authentication.
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
@@ -68,7 +68,7 @@ export class ConsoleFiles {
       this.#cache.delete(path);
       const message =
         'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
-      throw new HttpProblem(404, 'PATH_NOT_FOUND', null, message);
+      throw new HttpProblem(404, 'PATH_NOT_FOUND', /* outcome */ null, message);
     });
   }
 }

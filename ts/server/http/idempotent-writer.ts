@@ -1,14 +1,16 @@
 // Exactly-once writes over HTTP. The Idempotency-Key header names a client session (Raft thesis, §6.3) and a sequence
-// number in it. A session is stored in the Raft group of one shard. The default is the meta group, which has all keys
-// until the first split. The KeyValue client manages its own sessions, so this file encodes write frames directly.
+// number in it. A session is stored in the Raft group of one shard. The default is the meta group, which stores the
+// cluster's metadata, and also all client keys until the first split. The KeyValue client cannot write under a given
+// session, so this file encodes the binary protocol's write frames itself. Each frame holds one batch of commands.
 //
 // SAFETY: requests with the same Idempotency-Key are executed at most once, whichever nodes receive them.
 // Claim:   of all requests for number n of session s, at most one changes data, even across crashes and leader changes.
 // Why:     the session table is replicated state. Batch n of session s is applied only if n follows the session's last
 //          sequence number, and a repeated batch gets its result from the table. This class keeps no such state.
-// Assumes: a session stays in the group that opened it, which the header names. Session ids are revisions and are never
-//          reused, so an unknown session has expired. Sequence numbers have no gaps. The secret in the header keeps
-//          other clients out of the session (native/core/src/store/apply/staged_sessions.rs).
+// Assumes: a session stays in the group that opened it, which the header names. A session's id is the revision (the
+//          shard's write counter) at which it was opened. Ids are thus never reused, and an unknown session has
+//          expired. Sequence numbers have no gaps. The secret in the header keeps other clients out of the session
+//          (native/core/src/store/apply/staged_sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -75,6 +77,7 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
   const secret = Buffer.from(match?.[3] ?? '', 'hex');
   const sequence = Number(match?.[4] ?? Number.NaN);
   const areValidNumbers = [id, sequence].every((number) => Number.isSafeInteger(number) && number > 0);
+  // An all-zero secret means "no session" in the binary protocol, so it is rejected.
   if (areValidNumbers && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
     return { group, session: { id, secret }, sequence };
   throw badRequest(
@@ -100,6 +103,7 @@ interface PendingRequest {
 }
 
 export class IdempotentWriter implements Requester {
+  /** Part of `Requester`, the receiver of the service's responses. This one never disconnects. */
   readonly alive = true;
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
@@ -124,8 +128,8 @@ export class IdempotentWriter implements Requester {
    *   is `<name>-1`.
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
-    // Refresh the shard map first. A stale one would go unnoticed, because a shard opens the session even if it no
-    // longer has `key`.
+    // Refresh the shard map first. A stale map could go unnoticed, because a shard that still has any client keys opens
+    // the session even if `key` has moved to another shard.
     await this.#refreshShardMap(timeoutMs);
     const session = await this.#tryRegister(key ?? EMPTY, timeoutMs);
     if (session !== undefined) return session;
@@ -149,7 +153,8 @@ export class IdempotentWriter implements Requester {
   }
 
   async #refreshShardMap(timeoutMs: number): Promise<void> {
-    const frame = encodeShardsRequest(0, 0);
+    // `#send` fills in the request id and the deadline.
+    const frame = encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0);
     const [kind, responseKind, group] = [FRAME.shards, FRAME.shardMap, META_GROUP];
     const map = await this.#send({ frame, kind, responseKind, group, timeoutMs, decode: decodeShardMap });
     this.#shardMap = map;
@@ -178,14 +183,16 @@ export class IdempotentWriter implements Requester {
   }
 
   /**
-   * Sends the write to the session's group. If that shard does not have all keys or they are locked, retries it as a
-   * cross-shard transaction that the same group coordinates. An error with a `shard` field means that the transaction
-   * could not lock that shard's keys, and is retried until the deadline.
+   * Sends the write to the session's group. If that shard does not own all of the write's keys (`wrongShard`), or
+   * another transaction has locked some (`blocked`), retries the write as a cross-shard transaction that the same group
+   * coordinates. An error with a `shard` field means that this transaction could not lock the keys of that shard. The
+   * write is then retried until the deadline.
    */
   async #execute(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
     for (let flags = 0, remainingMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
       const frame = encodeWriteFrame(write, flags);
+      // The last argument lets the session discard its stored results up to that sequence number.
       stampSession(
         frame,
         idempotencyKey.session,
@@ -228,7 +235,7 @@ export class IdempotentWriter implements Requester {
 
   #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      do this.#lastRequestId = (this.#lastRequestId % 0xffff_ffff) + 1;
+      do this.#lastRequestId = (this.#lastRequestId % UINT32_MAX) + 1;
       while (this.#pending.has(this.#lastRequestId));
       this.#pending.add(this.#lastRequestId, { responseKind, resolve: (body) => resolve(decode(body)), reject });
       stampRequest(frame, kind, this.#lastRequestId, timeoutMs, group);
@@ -241,7 +248,8 @@ export class IdempotentWriter implements Requester {
 function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffer {
   const commands = new CommandBuffer();
   const commandCount = operations.length + when.length;
-  if (commandCount > 1) commands.add(COMMAND.transact, flags, commandCount, EMPTY);
+  // Several commands become the sub-commands of one transaction command, which then carries the flags.
+  if (commandCount > 1) commands.add(COMMAND.transact, flags, commandCount, /* key */ EMPTY);
   for (const condition of when) addCondition(commands, condition);
   for (const operation of operations) addOperation(commands, operation, commandCount > 1 ? 0 : flags);
   const headerCount = commands.headerCount;
@@ -253,6 +261,7 @@ function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffe
 
 function addCondition(commands: CommandBuffer, condition: Condition): void {
   const { key } = condition;
+  // The two zeros are the command's flags and its number of sub-commands.
   if ('revision' in condition) commands.add(COMMAND.revisionIs, 0, 0, key, EMPTY, condition.revision);
   else if ('value' in condition) commands.add(COMMAND.valueIs, 0, 0, key, condition.value);
   else commands.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
@@ -260,7 +269,7 @@ function addCondition(commands: CommandBuffer, condition: Condition): void {
 
 function addOperation(commands: CommandBuffer, operation: Operation, flags: number): void {
   const { kind, key, value, number } = operationCommand(operation);
-  commands.add(kind, flags, 0, key, value, number);
+  commands.add(kind, flags, /* subCommandCount */ 0, key, value, number);
 }
 
 function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteResult {
@@ -280,6 +289,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     const message = `the write was executed once, but its result is no longer retained, because it is large or ${RESULTS_RETAINED} later keys were used`;
     throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', message);
   }
+  // A successful write that returns nothing but its revision has no result of its own.
   if (!result.next()) return { ok: true, revision: result.firstRevision };
   const singleOperation = write.operations.length === 1 && write.when.length === 0 ? write.operations[0] : undefined;
   switch (result.commandStatus) {
@@ -308,6 +318,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
 function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
   const failed: FailedCondition[] = [];
   while (result.next()) {
+    // In the result of a failed condition, this field holds the condition's index in `when`.
     const index = result.conditionCount;
     const key = when[index]?.key ?? EMPTY;
     const bytes = typeof key === 'string' ? Buffer.from(key) : key;

@@ -1,5 +1,6 @@
 // GET, PUT, DELETE and POST on one key, at /v1/kv/{key} or /v1/kv?key={key}, with the key percent-encoded. Only the
-// second form works for every key, because many clients remove dot segments from a path, even encoded ones.
+// second form works for every key, because many clients remove the path segments `.` and `..`, even if they are
+// encoded.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
@@ -14,6 +15,7 @@ export const KEY_QUERY_PATH = '/v1/kv';
  * document.
  */
 const OPAQUE_CONTENT_HEADERS = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
+/** The size limit of the body of an increment, which is a decimal integer. */
 const NUMBER_BYTES_MAX = 1_024;
 
 export async function handleKeyRequest(context: RequestContext): Promise<HttpResponse> {
@@ -32,7 +34,7 @@ export async function handleKeyRequest(context: RequestContext): Promise<HttpRes
 /**
  * Returns the key from the path or query, and the other parameters.
  *
- * @throws ERAFT_BAD_REQUEST, ERAFT_OVERLOADED
+ * @throws ERAFT_BAD_REQUEST; ERAFT_OVERLOADED if the server is busy and the key's shard has no leader.
  */
 function parseKeyAndQuery(
   context: RequestContext,
@@ -58,7 +60,7 @@ async function get(context: RequestContext): Promise<HttpResponse> {
     signal,
     ...(minRevision === undefined ? {} : { minRevision }),
   });
-  if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', null, 'key not found');
+  if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
   const headers = { ETag: `"${entry.revision}"`, ...OPAQUE_CONTENT_HEADERS };
   const ifNoneMatch = request.header('if-none-match');
   if (ifNoneMatch.split(',').some((tag) => tag.trim() === headers.ETag)) return { status: 304, headers, body: '' };
@@ -115,7 +117,10 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
   };
 }
 
-/** Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision. */
+/**
+ * Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision, a number that
+ * grows with each write.
+ */
 function parseConditions({ request }: RequestContext, key: Uint8Array): Condition[] {
   const ifMatch = request.header('if-match');
   const ifNoneMatch = request.header('if-none-match');
@@ -129,6 +134,7 @@ function parseConditions({ request }: RequestContext, key: Uint8Array): Conditio
 }
 
 async function write(context: RequestContext, query: Query, httpWrite: HttpWrite): Promise<HttpResponse> {
+  // If the request has an Idempotency-Key header, this writer applies a retried write only once.
   const writer = selectWriter(context);
   const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);

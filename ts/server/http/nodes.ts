@@ -12,8 +12,11 @@ export async function listNodes({ request, deps, signal }: RequestContext): Prom
 }
 
 /**
- * `op=remove` removes node `id`, `replace` replaces it with node `by`, and `lead` transfers leadership to it. `voters`
- * sets the number of voters to `count`.
+ * Performs the change that the `op` parameter names:
+ * - `remove` removes node `id`.
+ * - `replace` replaces node `id` with node `by`.
+ * - `lead` transfers leadership to node `id`.
+ * - `voters` sets the number of voters to `count`.
  */
 export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'timeout']);

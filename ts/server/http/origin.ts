@@ -9,8 +9,8 @@ type RequestHeaders = Pick<BackendRequest, 'header'>;
 /**
  * Returns the reason to reject the request, or undefined if it is allowed.
  *
- * @param isLoopbackOnly - True if the server listens only on a loopback address. Any other host name then indicates DNS
- *   rebinding: an attacker's name that resolves to 127.0.0.1.
+ * @param isLoopbackOnly - True if the server listens only on a loopback address. A Host header other than localhost or
+ *   an IP address then indicates DNS rebinding: an attacker's name that resolves to 127.0.0.1.
  * @param advertisedAddress - Returns the address that this node advertises to clients.
  */
 export function checkOrigin(
@@ -24,7 +24,8 @@ export function checkOrigin(
       'open the web console by the IP address or advertised name of this node, or over HTTPS. A proxy must forward the Host header, including its port';
     return `cross-origin requests are not allowed (Origin: ${origin.slice(0, 100)}); ${advice}`;
   }
-  // Requests for images, scripts and frames have no Origin header. Following a link is allowed, because the linking
+  // Requests for images, scripts and frames have no Origin header, so check Sec-Fetch-Site. Its values `cross-site` and
+  // `same-site` both mean another origin. Following a link (destination `document`) is allowed, because the linking
   // page cannot read the response.
   if (request.header('sec-fetch-site').endsWith('-site') && request.header('sec-fetch-dest') !== 'document')
     return 'cross-origin requests are not allowed';

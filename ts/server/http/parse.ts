@@ -19,7 +19,7 @@ export function percentDecode(text: string, label: string): Uint8Array {
   let length = 0;
   for (let i = 0; i < source.length; i += 1) {
     let byte = source[i] as number;
-    if (byte === 0x25) {
+    if (byte === 0x25 /* % */) {
       const high = hexDigit(source[i + 1]);
       const low = hexDigit(source[i + 2]);
       if (high < 0 || low < 0) throw badRequest(`${label}: % must be followed by two hexadecimal digits`);
@@ -36,6 +36,7 @@ export function percentDecode(text: string, label: string): Uint8Array {
 function hexDigit(byte: number | undefined): number {
   if (byte === undefined) return -1;
   if (byte >= 0x30 && byte <= 0x39) return byte - 0x30;
+  // Setting bit 0x20 converts a letter to lower case. 'a' to 'f' are 0x61 to 0x66, and 0x61 - 0x57 is 10.
   const lower = byte | 0x20;
   return lower >= 0x61 && lower <= 0x66 ? lower - 0x57 : -1;
 }
@@ -135,6 +136,7 @@ export function requireJsonBytes(value: unknown, label: string): Uint8Array {
     const text = value.base64;
     if (typeof text === 'string' && /^[A-Za-z0-9+/]*={0,2}$/.test(text)) {
       const bytes = Buffer.from(text, 'base64');
+      // Buffer.from accepts malformed base64, so check that the bytes encode to the same text, ignoring padding.
       if (bytes.toString('base64').replace(/=+$/, '') === text.replace(/=+$/, '')) return bytes;
     }
   }
@@ -142,7 +144,7 @@ export function requireJsonBytes(value: unknown, label: string): Uint8Array {
 }
 
 /**
- * Returns the revision in the header's single ETag.
+ * Returns the key revision (version number) in a header that holds one ETag. `name` is the header's name, for errors.
  *
  * @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
  */

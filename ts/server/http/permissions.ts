@@ -16,6 +16,7 @@ export function requiredHttpPermissions({
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
   // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
+  // Access control treats stale reads separately, because a node serves them without a leader.
   const withConsistency = (permission: Permission): Permission[] =>
     query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission];
   if (path.startsWith(KEY_PATH))
@@ -39,12 +40,16 @@ export function requiredHttpPermissions({
     case '/v1/status':
     case '/v1/trend':
     case '/metrics':
+      // OBSERVE is the permission to view the cluster's status and metrics.
       return [right === 'read' ? OBSERVE : ADMIN];
     default:
       return [ADMIN];
   }
 }
 
+/**
+ * Returns the permission for the query's `key`, or else for the range that its bounds (prefix, gte, lt, ...) select.
+ */
 function permissionForQuery(right: 'read' | 'write', query: Query): Permission {
   const key = query.bytes('key');
   if (key !== undefined) return keyPermission(right, key);

@@ -5,17 +5,22 @@ import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
 import type { HttpDeps, RequestContext } from './request-context.js';
 
-/** The liveness probe. A node that is still recovering is healthy, and a failed node is not. */
+/**
+ * The liveness probe. A failed node is unhealthy. A node that is still recovering its data (no `deps` yet) is healthy.
+ */
 export function health(deps: HttpDeps | undefined): HttpResponse {
   const role = deps?.service.status().role;
   return role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
 /**
- * The readiness probe. It succeeds if a leader is known and this node is an initialized, working member of the cluster.
+ * The readiness probe. It succeeds if the leader of any shard is reachable and this node is a working member of the
+ * cluster. An `uninitialized` node is new and has yet to confirm its identity with its peers. `identityMismatch` means
+ * that the cluster knows another data directory under this node's id.
  */
 export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
   const { role } = deps.service.status();
+  // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
   const { id } = deps.service.leader;
   const isReady =
     deps.service.canReachLeader && !['failed', 'identityMismatch', 'uninitialized', 'removed'].includes(role);

@@ -11,7 +11,9 @@ import type { ResponseHeaders } from '../backends/backend.js';
 export type HttpErrorCode =
   | 'KEY_NOT_FOUND'
   | 'CONDITION_FAILED'
+  // A retried write was already executed, but its result is no longer stored.
   | 'RESULT_FORGOTTEN'
+  // The Idempotency-Key names a session of another client.
   | 'SESSION_FOREIGN'
   | 'PATH_NOT_FOUND'
   | 'METHOD_NOT_ALLOWED'
@@ -29,6 +31,7 @@ export class HttpProblem extends Error {
   readonly status: number;
   readonly code: HttpErrorCode;
   readonly outcome: Outcome | null;
+  /** Additional fields for the JSON body. */
   readonly extraFields: Readonly<Record<string, unknown>>;
   readonly headers: ResponseHeaders;
 
@@ -118,6 +121,7 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
     message: error.message,
     outcome: error.outcome ?? null,
     retryable: error.retryable || (isIdempotent && shouldRetry),
+    // Only some errors have these: a hint at the current leader, and the actual and allowed size.
     leader: error.leader,
     bytes: error.bytes,
     bytesMax: error.bytesMax,

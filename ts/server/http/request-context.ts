@@ -20,12 +20,14 @@ const HTTP_TIMEOUT_MS_MAX = 60_000;
 
 /** The services that handlers use. They become available when the node has finished recovering its data. */
 export interface HttpDeps {
+  /** The node's key-value service. `kv`, `cluster` and `users` are in-process clients of it. */
   readonly service: ServedService;
   readonly kv: KeyValue;
   readonly cluster: Cluster;
   readonly users: Users;
   /** Executes writes that have no Idempotency-Key. */
   readonly write: Writer;
+  /** Executes writes that have an Idempotency-Key header, each at most once. */
   readonly idempotentWriter: IdempotentWriter;
   status(): Promise<ClusterStatus>;
   /** Returns the metric samples of the last hour. */
@@ -43,6 +45,7 @@ export interface RequestContext {
   readonly deps: HttpDeps;
   /** The authenticated client, with its permissions and quotas. */
   readonly caller: Caller;
+  /** The server-wide memory limit for responses that clients have not yet read. */
   readonly responseMemory: ResponseMemory;
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal;
@@ -61,8 +64,8 @@ export function requestTimeoutMs(query: Query): number {
 }
 
 /**
- * Throws ERAFT_OVERLOADED if the server is busy and the key's shard has no leader. Requests that wait for an election
- * thus leave half of the concurrency slots to other shards.
+ * Throws ERAFT_OVERLOADED if over half of the concurrency slots are in use and the key's shard has no leader. Requests
+ * that wait for an election can thus occupy at most half of the slots, which leaves the rest to other shards.
  */
 export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key: Bytes): void {
   if (!isBusy || !deps.service.isShardLeaderless(key)) return;
@@ -93,9 +96,10 @@ export async function writeChunk(
 ): Promise<void> {
   caller.recordBytesSent(chunk.length);
   if (response.write(chunk)) return;
+  // Count the chunk as unread until it is sent. The callback disconnects a stalled client if memory runs out.
   responseMemory.setUnreadBytes(response, chunk.length, () => response.destroy());
   await response.drained();
-  responseMemory.setUnreadBytes(response, 0, () => undefined);
+  responseMemory.setUnreadBytes(response, /* unreadBytes */ 0, () => undefined);
 }
 
 /** Responds to a HEAD request for a streamed resource, without reading any data. */

@@ -13,6 +13,7 @@ import {
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [
+  // The range: prefix, gte, gt, lt and lte.
   ...BOUNDS,
   'reverse',
   'limit',
@@ -27,14 +28,17 @@ const CHUNK_CHARS = 64 * 1024;
 const HEADERS = { 'Content-Type': 'application/x-ndjson' };
 
 /**
- * The headers are sent with the first page, so an earlier error is an ordinary error response. A later error is sent as
- * a last line with an `error` field, and the connection is aborted. A response that ends normally is therefore
- * complete.
+ * The headers are sent with the first page, so an error before that page is an ordinary error response. A later error
+ * is sent as a last line with an `error` field, and the connection is aborted. A response that ends normally is
+ * therefore complete.
+ *
+ * @returns Undefined if the response was streamed.
  */
 export async function scan(context: RequestContext): Promise<HttpResponse | undefined> {
   const { request, response, deps, signal } = context;
   const options = parseScanOptions(new Query(request.query, PARAMETERS));
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  // Only the shard at the range's lower bound is checked for a leader. '' is the start of the key space.
   rejectIfBusyAndLeaderless(context, options.gte ?? options.gt ?? options.prefix ?? '');
   let started = false;
   try {
@@ -71,6 +75,7 @@ function parseScanOptions(query: Query): ScanOptions {
     ...(minRevision === undefined ? {} : { minRevision }),
     reverse: query.flag('reverse'),
     keysOnly: query.flag('keysOnly'),
+    // Reads all pages from one point-in-time view. This is unrelated to Raft snapshots.
     snapshot: query.flag('snapshot'),
     consistency: query.consistency(),
     timeoutMs: requestTimeoutMs(query),

@@ -10,7 +10,10 @@ import { badRequest, Query, requireIntegerInRange } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
-/** Shard layouts are numbered. The `at` parameter selects an earlier layout instead of the current one. */
+/**
+ * Returns the `Configuration`: the layout of all shards, not a Raft configuration. Layouts are numbered, and the `at`
+ * parameter selects an earlier one by its number.
+ */
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
@@ -18,9 +21,13 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
 }
 
 /**
- * `op=split` splits a shard at `key`. `move` pins shard `id` to `nodes`, `lead` makes `node` its preferred leader, and
- * `release` returns it to automatic placement. `replicas` sets the number of replicas per shard, and `limits` sets the
- * size and load at which shards split automatically.
+ * Performs the change that the `op` parameter names:
+ * - `split` splits a shard at `key`.
+ * - `move` pins the replicas of shard `id` to `nodes`.
+ * - `lead` makes `node` the preferred leader of shard `id`.
+ * - `release` returns shard `id` to automatic placement.
+ * - `replicas` sets the number of replicas per shard to `count`.
+ * - `limits` sets the `size` and `load` at which shards split automatically.
  */
 export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, [
@@ -62,6 +69,7 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
 async function move(cluster: Cluster, query: Query, options: CallOptions): Promise<Configuration> {
   const id = query.requiredInteger('id', UINT32_MAX);
   const targetNodes = parseNodeIds(query);
+  // The warning is empty unless the move would reduce the shard's replicas to fewer than three.
   const warning = query.flag('force') ? '' : moveWarning(await cluster.shards(options), id, targetNodes);
   if (warning === '') return await cluster.move(id, targetNodes, options);
   throw badRequest(
@@ -73,6 +81,7 @@ function configurationResponse(configuration: Configuration): HttpResponse {
   return jsonResponse(200, configurationJson(configuration));
 }
 
+/** A limit is null if it is `off`, and is omitted (left unchanged) if its parameter is absent. */
 function parseSplitLimits(query: Query): Partial<SplitLimits> {
   const parseLimit = (name: keyof SplitLimits) =>
     query.text(name) === 'off' ? null : query.integer(name, SPLIT_LIMITS_MIN[name], SPLIT_LIMIT_MAX);

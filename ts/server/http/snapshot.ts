@@ -18,6 +18,7 @@ const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
 export async function createSnapshot({ request, deps }: RequestContext): Promise<HttpResponse> {
   new Query(request.query, []); // rejects any query parameter
+  // `compact` creates a snapshot at the applied index, and then discards the log up to that index.
   const { id, index, term, bytes } = await deps.service.snapshots.compact();
   const info: SnapshotInfo = { id, index, term, bytes };
   return jsonResponse(200, info);
@@ -33,10 +34,11 @@ export async function streamSnapshot(context: RequestContext): Promise<HttpRespo
   const { request, response, deps, signal } = context;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   const { service } = deps;
-  // without a leader, this fails while an error status can still be sent
+  // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
   await deps.kv.get(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
-  let deadline = now() + timeoutMs; // limits each wait for an unavailable shard
+  // While a shard has no leader, the backup waits as long as the callback returns true. Each chunk renews the deadline.
+  let deadline = now() + timeoutMs;
   for await (const bytes of service.backup(() => !signal.aborted && now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);
     await writeChunk(context, bytes);

@@ -14,15 +14,17 @@ export async function transact(context: RequestContext): Promise<HttpResponse> {
     throw badRequest(
       'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
     );
+  // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
   const writer = selectWriter(context);
   const write = parseTransaction(context.body);
-  // The first operation's shard stands in for the whole transaction in this check.
+  // Only the first operation's shard is checked for a leader, even if the transaction spans several shards.
   for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
   const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision });
 }
 
+/** An operation's key is the value of the field that names its kind, as in `{ put: key, value }`. */
 function operationKey(operation: Operation): Bytes {
   if ('put' in operation) return operation.put;
   if ('append' in operation) return operation.append;
@@ -40,6 +42,7 @@ export function parseTransaction(body: Uint8Array): HttpWrite {
   const { ops, when = [] } = parseObject(value, 'the body', ['ops', 'when']);
   if (!Array.isArray(ops) || ops.length === 0) throw badRequest('ops must be a list with at least one operation');
   if (!Array.isArray(when)) throw badRequest('when must be a list of conditions');
+  // The transaction itself counts as one command of the batch, so the limit is one less.
   if (ops.length + when.length >= LIMITS.batchCommandsMax)
     throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
   return { operations: ops.map(parseOperation), when: when.map(parseCondition) };
@@ -57,7 +60,7 @@ function parseOperation(value: unknown, index: number): Operation {
   for (const field of ['value', 'by']) {
     if (field in op && field !== allowedField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
   }
-  const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, 1) } : {};
+  const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, /* min */ 1) } : {};
   if ('ttlMs' in op && (kind === 'delete' || kind === 'append'))
     throw badRequest(`${path}: ${kind} does not accept ttlMs`);
   if (kind === 'delete') return { delete: key };
@@ -72,7 +75,8 @@ function parseCondition(value: unknown, index: number): Condition {
   const key = requireJsonBytes(condition.key, `${path}.key`);
   if (Object.keys(condition).length !== 2)
     throw badRequest(`${path} must have key, and one of revision, value, exists`);
-  if ('revision' in condition) return { key, revision: parseInteger(condition.revision, `${path}.revision`, 0) };
+  if ('revision' in condition)
+    return { key, revision: parseInteger(condition.revision, `${path}.revision`, /* min */ 0) };
   if ('value' in condition) return { key, value: requireJsonBytes(condition.value, `${path}.value`) };
   if (typeof condition.exists === 'boolean') return { key, exists: condition.exists };
   throw badRequest(`${path}.exists must be true or false`);

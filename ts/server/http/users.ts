@@ -9,6 +9,10 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
+/**
+ * The additional query parameters of each `op`. `ttlMs` is the new token's lifetime, `retireMs` makes the user's other
+ * tokens expire within that time, and `id` identifies a token.
+ */
 const PARAMETERS_BY_OP = new Map([
   ['issue', ['ttlMs', 'retireMs']],
   ['revoke', ['id']],
@@ -25,8 +29,9 @@ export async function listUsers({ request, deps, signal }: RequestContext): Prom
 }
 
 /**
- * Uses a temporary client that carries the caller's identity, so that the key-value service can check the caller's
- * permissions again at the moment when it makes the change.
+ * Adds, updates or removes a user, or issues or revokes a token. It uses a temporary in-process client whose requests
+ * carry the caller's identity. The key-value service can thus check the caller's permissions again when it makes the
+ * change.
  */
 export async function changeUsers(context: RequestContext): Promise<HttpResponse> {
   const { deps, caller } = context;

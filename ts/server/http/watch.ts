@@ -1,5 +1,6 @@
-// /v1/watch: streams changes as server-sent events. Each event is a batch of changes, and its id is the cursor after
-// that batch. A client that reconnects to any node with Last-Event-ID therefore sees no gaps and no duplicates.
+// /v1/watch: streams changes as server-sent events. Each event is a batch of changes. Its id is a cursor, which holds
+// the position after that batch in each watched shard. A client that reconnects to any node with Last-Event-ID
+// therefore sees no gaps and no duplicates.
 
 import { EraftError } from '../../base/errors.js';
 import { clearInterval, setInterval } from '../../base/timers.js';
@@ -26,6 +27,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
   const { request, response, deps, caller } = context;
   const options = parseWatchOptions(context);
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  // This request's one watch counts against the user's quota, until `caller` is closed at the end of the request.
   const rejection = caller.checkWatchLimit(1);
   if (rejection !== undefined) throw rejection;
   caller.setWatchCount(1);
@@ -34,10 +36,10 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
   let isIdle = false;
   const keepaliveTimer = setInterval(() => {
     if (!isIdle) return;
-    // A node without a leader may be partitioned. End the stream so that the client reconnects, possibly to another
+    // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to another
     // node.
     if (deps.service.leader.id === 0) watchAbort.abort();
-    else response.write(':\n\n');
+    else response.write(':\n\n'); // an empty comment, as a keep-alive
   }, KEEPALIVE_INTERVAL_MS);
   try {
     for await (const { changes, cursor } of deps.kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
@@ -49,6 +51,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
       isIdle = true;
     }
   } catch (error) {
+    // The KeyValue client reports invalid watch options as a TypeError or RangeError.
     if (!response.started)
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
     if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
@@ -69,6 +72,7 @@ export function adaptErrorForEventSource(request: BackendRequest, errorResult: H
   return isTransient ? { status: 200, headers: HEADERS, body: problemEvent(errorResult) } : errorResult;
 }
 
+/** Formats an error response as a server-sent event of type `problem`. */
 function problemEvent({ body }: HttpResponse): string {
   return `event: problem\ndata: ${String(body).trim()}\n\n`;
 }
@@ -77,7 +81,8 @@ function problemEvent({ body }: HttpResponse): string {
 function parseWatchOptions({ request, body, deps }: RequestContext): WatchOptions {
   const query = new Query(request.query, [...RANGE_PARAMETERS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
-  // Each shard in the cursor causes a request that is retried indefinitely, so limit the number of unknown shards.
+  // The watch sends one request per shard in the cursor, and retries it indefinitely if the shard does not exist. So
+  // reject a cursor that lists far more shards than this node knows.
   if (cursor !== undefined && countCursorShards(cursor) > deps.service.shardCount + UNKNOWN_SHARDS_MAX)
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
@@ -85,6 +90,7 @@ function parseWatchOptions({ request, body, deps }: RequestContext): WatchOption
     );
   return {
     ...query.pick(RANGE_PARAMETERS),
+    // Starts with all existing keys, before any changes.
     initial: query.flag('initial'),
     cursor,
     timeoutMs: requestTimeoutMs(query),

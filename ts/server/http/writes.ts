@@ -18,7 +18,10 @@ export interface WriteSuccess {
   readonly value?: number;
 }
 
-/** A key's current entry in a response. `value` is undefined if it was omitted to limit the size of the response. */
+/**
+ * A key with its current value and revision (version). `value` is undefined if it was omitted to keep the response
+ * small.
+ */
 export interface CurrentEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array | undefined;
@@ -26,7 +29,9 @@ export interface CurrentEntry {
 }
 
 export interface FailedCondition {
+  /** The condition's position in `HttpWrite.when`. */
   readonly index: number;
+  /** Undefined if the key does not exist. */
   readonly current: CurrentEntry | undefined;
 }
 

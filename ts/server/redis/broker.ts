@@ -30,9 +30,9 @@ export const SENTINEL_CHANNELS =
   /^(switch-master|(\+|-|\[-\+\])(switch-master|[so]down|sentinel|slave(-reconf-done)?))$/;
 
 /**
- * Maps each subscriber to the revision that the first shard had when it subscribed. Messages go through the first
- * shard, so those up to that revision were published earlier. They are not delivered, even if this node receives them
- * later.
+ * Maps each subscriber to the revision of the first shard (the one with the lowest keys) at the time of subscribing.
+ * PUBLISH goes through that shard, so messages up to that revision predate the subscription. They are not delivered,
+ * even if this node receives them later.
  */
 type Subscribers = Map<Session, number>;
 
@@ -116,11 +116,13 @@ export class Broker {
       const emptyRequest = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
       const started = feeds.map((feed) => feed.started());
       const [emptyResult] = await Promise.all([emptyRequest, previousCommands, ...started]);
+      // A feed that has failed and restarted returns a different promise.
       if (feeds.some((feed, i) => feed.started() !== started[i]))
         throwRedisError('TRYAGAIN this node missed messages while subscribing');
       const { pattern: patterns } = this.#subscribers;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
         throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
+      // Subscriptions count against the user's quota of eraft watches, which is unrelated to the WATCH command.
       const rejection = session.caller?.checkWatchLimit(
         names.filter((name) => !session.subscribed[kind].has(name)).length,
       );
@@ -163,6 +165,8 @@ export class Broker {
   /**
    * Sends a message to this node's subscribers of `channel`, and of the matching patterns that `includePattern`
    * accepts.
+   *
+   * @param revision - Sessions that subscribed at or after this revision are skipped. By default, none is.
    */
   async deliver(
     channel: string,
@@ -173,7 +177,7 @@ export class Broker {
     const send = (subscribers: Subscribers | undefined, ...prefix: string[]): void => {
       if (subscribers === undefined) return;
       const items = [...prefix, channel, message].map(bulk);
-      const [resp2, resp3] = [push(false, items), push(true, items)];
+      const [resp2, resp3] = [push(/* resp3 */ false, items), push(/* resp3 */ true, items)];
       for (const [session, sinceRevision] of subscribers)
         if (revision > sinceRevision) session.connection.push(session.resp3 ? resp3 : resp2);
     };
@@ -201,14 +205,16 @@ export class Broker {
   }
 
   async #onKeyChange(change: RawChange): Promise<void> {
+    // Until CONFIG SET enables notifications, only patterns that explicitly ask for them (`__key…`) receive them.
     const includePattern = (pattern: string): boolean => this.keyspaceEvents.isConfigured || pattern.startsWith('__');
     for (const [channel, message] of this.keyspaceEvents.notificationsFor(change))
       await this.deliver(channel, message, includePattern, this.#comparableRevision(change));
   }
 
   /**
-   * Returns the change's revision if it is known to come from the first shard, and undefined otherwise. Each shard has
-   * its own revisions, and `Subscribers` holds those of the first.
+   * Returns the change's revision if the change is known to come from the first shard, and undefined otherwise. Each
+   * shard has its own revisions, and `Subscribers` holds those of the first. PUBLISH records its message under
+   * SMALLEST_KEY, which is always in the first shard.
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
     return this.#store.deps.shardMap.onlyShard !== undefined || equalBytes(key, SMALLEST_KEY) ? revision : undefined;

@@ -11,7 +11,7 @@ import { pollChanges, startCursors } from '../../client/watch/poller.js';
 const LINGER_MS = 10_000;
 
 export interface ChangeFeedConsumer {
-  /** A bit mask in which bit n selects changes of kind n. */
+  /** A bit mask in which bit n selects changes of kind n (see `CHANGE` in ts/proto/change-frames.ts). */
   readonly kinds: number;
   /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;
@@ -60,7 +60,12 @@ export class ChangeFeed {
     if (this.#running === undefined) {
       const deps = this.#deps;
       const abortController = new AbortController();
-      const started = startCursors(deps, resolveRange({}), deps.clock.now() + deps.timeoutMs, abortController.signal);
+      const started = startCursors(
+        deps,
+        /* all keys */ resolveRange({}),
+        deps.clock.now() + deps.timeoutMs,
+        abortController.signal,
+      );
       this.#running = { started, abortController };
       this.#follow(started, abortController.signal).catch((error) => {
         if (abortController.signal.aborted) return;

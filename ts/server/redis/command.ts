@@ -27,7 +27,8 @@ export interface Command {
   readonly ordering?: OrderingClass;
   /**
    * True if the command can run a script. A script is retried if it uses a key in another shard that it did not declare
-   * in KEYS. Later commands must then wait, or they would overtake the retry.
+   * in KEYS. Once that has happened on this node, such commands run as `exclusive`, so that later commands cannot
+   * overtake a retry.
    */
   readonly mayRetry?: boolean;
   readonly permissions?: (args: Args) => readonly Permission[];
@@ -35,12 +36,12 @@ export interface Command {
   readonly isAudited?: true;
   /**
    * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, this form is
-   * used only inside MULTI and for watched keys.
+   * used only inside MULTI, or if the command names a key that is under WATCH.
    */
   readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
   /** Executes the command from this node, either directly or with calls to the store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
-  /** The behaviour between MULTI and EXEC. By default the command is queued. */
+  /** The behaviour between MULTI and EXEC: run at once, or fail. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';
 }
 
@@ -54,6 +55,7 @@ export function argAt(args: Args, index: number): Buffer {
   return args[index] ?? Buffer.alloc(0);
 }
 
+/** Applies the command's `postProcess` function, unless the reply is an error (which starts with `-`). */
 export function postProcessReply({ postProcess }: ReplicatedCommand, reply: Reply = ''): ReplyOrPromise {
   return postProcess === undefined || reply.startsWith('-') ? reply : postProcess(reply);
 }

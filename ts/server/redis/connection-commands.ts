@@ -51,6 +51,7 @@ function okCommand(arity: number, run: (session: Session, args: Args) => void): 
 function authenticate(session: Session, credentials: Args): void {
   if (credentials.length > 2) throwRedisError(SYNTAX_ERROR);
   const [secret = '', user = 'default'] = credentials.map(String).reverse();
+  // An empty user name means that the token alone identifies the user.
   const authError = session.authenticate({ user: user === 'default' ? '' : user, secret });
   if (authError?.code === 'ERAFT_UNAUTHENTICATED')
     throwRedisError('WRONGPASS invalid username-password pair or user is disabled.');
@@ -77,6 +78,7 @@ function hello(session: Session, args: Args): Reply {
     else setClientInfo(session, 'name', args[index + 1]);
     index = end;
   }
+  // A session has no caller until it has authenticated.
   if (session.caller === undefined) throwRedisError(NO_AUTH);
   session.resp3 = version === 3;
   const server = {
@@ -100,8 +102,8 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
 }
 
 /**
- * INFO requires no permission, because clients send it when they connect. The statistics require the observe
- * permission.
+ * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
+ * may read metrics (OBSERVE).
  */
 function info(session: Session, args: Args): Reply {
   const { stats, service } = session.context;
@@ -184,6 +186,9 @@ function time(): Reply {
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 
+/**
+ * The fields are described in command.ts. A negative arity is a minimum, and `client|id` is the subcommand CLIENT ID.
+ */
 export const CONNECTION_COMMANDS: Commands = {
   hello: { arity: -1, ordering: 'exclusive', inMulti: 'refused', run: hello },
   auth: { ...okCommand(-2, (session, args) => authenticate(session, args.slice(1))), inMulti: 'refused' },

@@ -25,11 +25,11 @@ const PIPELINE_BYTES_MAX = 4 * MiB;
 /** Limited, because each read can return a megabyte. */
 const CONCURRENT_READS_MAX = 128;
 /**
- * No command is started while this many reply bytes are unread. It is large, because some clients send a whole pipeline
- * before they read.
+ * No command is started while this many reply bytes wait to be flushed to the socket. The limit is large, because some
+ * clients send a whole pipeline before they read.
  */
 const PAUSE_BYTES = 16 * MiB;
-/** A subscriber with more unread bytes than this is disconnected. */
+/** A subscriber with more unflushed bytes than this is disconnected. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
 /** The time allowed for sending the last replies when the connection is closing. */
 const CLOSE_TIMEOUT_MS = 10_000;
@@ -57,15 +57,18 @@ export class RedisConnection implements SessionConnection {
   #activeOrdering: OrderingClass | undefined;
   #inFlight = 0;
   #queuedWrites = 0;
+  /** The memory of the queued and running commands. */
   #requestBytes = 0;
+  /** The bytes of completed replies that the operating system has not yet accepted. */
   #unreadBytes = 0;
   /** The memory of `#reader` that is already included in `memoryBytes`. */
   #readerBytes = 0;
   /**
-   * Set once no more requests are read. It is sent after the last reply, and is an empty string unless the client
-   * violated the protocol.
+   * The text to send after the last reply: a protocol error, or else an empty string. Undefined while requests are
+   * still being read.
    */
   #finalReply: Reply | undefined;
+  /** True once no more commands are started. The connection closes after the pending replies. */
   #isEnding = false;
   #isPumpScheduled = false;
 
@@ -79,6 +82,7 @@ export class RedisConnection implements SessionConnection {
     this.#session = new Session(context, this, ++context.stats.opened);
     context.sessions.add(this.#session);
     socket.on('data', (chunk) => {
+      // A session has no caller until it has authenticated, and its input is limited until then.
       if (this.#session.caller === undefined) context.preAuth.onBytesReceived(this, chunk.length);
       if (this.#finalReply === undefined) this.#reader.append(chunk);
       this.#pump();
@@ -87,6 +91,7 @@ export class RedisConnection implements SessionConnection {
     socket.on('close', () => this.destroy());
   }
 
+  /** Sends a pub/sub message after the replies that are already pending. */
   push(message: Reply): void {
     if (this.#isEnding) return;
     if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
@@ -163,8 +168,8 @@ export class RedisConnection implements SessionConnection {
   };
 
   /**
-   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full or the time slice is
-   * used up.
+   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, or because the Redis
+   * server has used up its time slice (its share of this event-loop turn).
    */
   #parseRequests(): boolean {
     try {
@@ -190,10 +195,12 @@ export class RedisConnection implements SessionConnection {
 
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
+    // Concurrent reads must start in the same turn, so none may join those already in flight (see the SAFETY note).
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
       if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
+      // A GET between writes is itself ordered as a write, so that it does not stall the pipeline.
       const ordering = orderingFor(this.#session, parsed, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
       if (!this.#canStart(ordering)) break;
       if (parsed.command?.ordering === 'write') this.#queuedWrites--;
@@ -211,6 +218,8 @@ export class RedisConnection implements SessionConnection {
       (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX)
     )
       return false;
+    // A command without an ordering class, such as UNSUBSCRIBE or PING, does not use the store. It may depend on the
+    // subscriptions, though.
     return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }
 

@@ -1,4 +1,4 @@
-// Finds the cluster's Redis listeners. Each node publishes the address of its own in its status.
+// Finds the cluster's Redis listeners. Each node includes its Redis address in its status.
 import { type HostPort, tryParseHostPort } from '../../transport/address.js';
 import type { RedisService } from './service.js';
 
@@ -29,7 +29,7 @@ export async function discoverRedisNodes(service: RedisService): Promise<RedisNo
       nodeId,
       isSelf: nodeId === service.nodeId,
       isLeader: nodeId === leader,
-      hasLeader: knownLeader !== 0,
+      hasLeader: knownLeader !== 0, // zero means that the node knows no leader
     };
     return address === null ? [] : [{ ...address, ...info, hasSubscribers: hasRedisSubscribers === true }];
   });

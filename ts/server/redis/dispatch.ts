@@ -33,7 +33,10 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
 );
 const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
-/** Quotas never reject these commands, because client and server must agree on whether a transaction is open. */
+/**
+ * Quotas never reject these commands. MULTI, EXEC and DISCARD are included because client and server must agree on
+ * whether a transaction is open.
+ */
 const EXEMPT_FROM_LIMITS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
 const noPermissions = (): [] => [];
 const ALLOWED_WHILE_SUBSCRIBED = new Set([
@@ -53,6 +56,7 @@ export interface ParsedCommand {
   readonly args: Args;
 }
 
+/** Subcommands are in the table under names such as `client|id`, which a client may not send directly. */
 export function lookUpCommand(args: Args): ParsedCommand {
   const first = lowerCaseArg(args[0]);
   const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
@@ -72,11 +76,14 @@ export function orderingFor(
   isBetweenWrites: boolean,
 ): OrderingClass | undefined {
   if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+  // Under WATCH, each command must check its keys before the next starts. An EXEC with commands that run on this node
+  // instead of in the state machine must also finish first.
   if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
+  // A script that uses undeclared keys may be retried, and later commands must not overtake the retry.
   if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
   if (command === GET_COMMAND && isBetweenWrites) return 'write';
   // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
-  // guarantees that order, so it can run concurrently with them.
+  // guarantees that order, so PUBLISH can run concurrently with writes.
   if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
   return command.ordering;
 }
@@ -111,6 +118,8 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   const { transaction } = session;
   if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, args);
   if (command === GET_COMMAND && ordering === 'write') return getThroughLog(session, args);
+  // `run` executes from this node, and `replicated` builds a command for the Raft log. `run` is preferred, unless the
+  // command names a key under WATCH: only the state machine can check that the key is unchanged.
   const { run, replicated } = command;
   if (replicated !== undefined && (run === undefined || transaction.isWatching)) {
     const request = replicated(session, args);
@@ -123,6 +132,7 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
   if (command === undefined) return rejectUnknownCommand(args);
   const { arity, permissions = noPermissions } = command;
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
+  // A session has no caller until it has authenticated.
   if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
   const rejection = EXEMPT_FROM_LIMITS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
@@ -137,6 +147,7 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
 }
 
 function rejectUnknownCommand(args: Args): never {
+  // The request reader returns no arguments for a request that it skipped as too large.
   if (args.length === 0) throwRedisError(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
   const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
   const first = lowerCaseArg(args[0]);

@@ -1,6 +1,6 @@
 // Commands on individual keys. Most go through the Raft log to the command interpreter in native/core/src/redis, so
 // this file only defines which of their arguments are keys. Simple reads and a plain SET bypass the interpreter and use
-// the KeyValue API.
+// eraft's own client API.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
@@ -24,7 +24,10 @@ import { isValidKey } from './store.js';
 /** The size limit of replies such as those of MGET and KEYS. */
 const REPLY_BYTES_MAX = 64 * MiB;
 
-/** The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes. */
+/**
+ * The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes, which also limits
+ * the number of keys.
+ */
 const DELETION_BYTES_MAX = 750_000;
 
 const firstArg = (args: Args): Args => args.slice(1, 2);
@@ -32,6 +35,10 @@ const firstTwoArgs = (args: Args): Args => args.slice(1, 3);
 const allArgs = (args: Args): Args => args.slice(1);
 const keysOfPairs = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
 
+/**
+ * Defines a command that goes through the Raft log. `arity` counts the command name, and a negative arity is a minimum,
+ * as in Redis.
+ */
 function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
   return {
     arity,
@@ -64,10 +71,11 @@ const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
 export const GET_COMMAND = singleKeyReadCommand(valueReply);
 
 /**
- * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the reply was
- * omitted for its size, reads the key again and accepts the value only if it has not changed since.
+ * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the value did
+ * not fit into the response, reads the key again, and accepts the value only if it was written before the GET.
  */
 export async function getThroughLog({ context: { store }, resp3 }: Session, args: Args): Promise<Reply> {
+  // A GET changes nothing, so an unknown outcome is reported as TRYAGAIN below.
   const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
     if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
   });

@@ -70,15 +70,17 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
 }
 
 /**
- * Redis clients require a numeric cursor, so it is a random id under which this node caches the last key. An unknown
- * cursor restarts the scan, which is allowed because SCAN may return a key twice but must not miss one.
+ * Implements SCAN. Redis clients require a numeric cursor, so the cursor is a random id under which this node caches
+ * the last key. An unknown cursor restarts the scan, which is allowed because SCAN may return a key twice but must not
+ * miss one.
  */
 function scan(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const { cursors } = session.context;
-    const gt = cursors.get(toByteString(args[1]));
+    const gt = cursors.get(toByteString(args[1])); // the last key returned; scan the keys greater than it
     const found: Reply[] = [];
+    // All values are strings, so any other TYPE matches nothing. The cursor '0' means that the scan is complete.
     let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
     for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
       found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
@@ -114,7 +116,8 @@ async function flush({ context }: Session, args: Args): Promise<Reply> {
 
 /**
  * Returns the common fields of a command that reads all keys matching a pattern. The pattern's literal prefix
- * determines the required permission, and the shard in which the command runs inside MULTI.
+ * determines the required permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the
+ * prefix also selects the shard.
  */
 function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
   const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));

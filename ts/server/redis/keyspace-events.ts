@@ -30,16 +30,18 @@ const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
 };
 /** The classes for which the flag `A` is shorthand in `notify-keyspace-events`. */
 const EVENT_CLASSES = 'g$lshzxetd';
+/** `K` and `E` enable the keyspace and keyevent channels. `n` and `m` are accepted, but have no events here. */
 const VALID_FLAGS = [...`${EVENT_CLASSES}nKEm`];
 
+/** A bit mask of the kinds of changes that cause notifications. `touch` changes only a key's TTL. */
 export const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch);
 export const EVENT_PREFIX = '__key';
 
 export class KeyspaceEvents {
   /**
-   * False until CONFIG SET is used on this node. Until then all events are enabled, but only for subscriptions that
-   * start with `__`. A client that fails over to another node therefore keeps its notifications without repeating the
-   * setting.
+   * False until CONFIG SET is used on this node. Until then, all events are enabled, but the broker delivers them only
+   * to subscriptions that start with `__` (not to `*`, for example). This default keeps notifications working after a
+   * client fails over to a node on which it has not run CONFIG SET.
    */
   isConfigured = false;
   #flags = `${EVENT_CLASSES}KE`;

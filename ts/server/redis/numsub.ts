@@ -10,7 +10,7 @@ import type { RedisService } from './service.js';
 import type { RedisStore } from './store.js';
 
 /**
- * The internal channel. A query is `ask <query id> <channel in hex>…`. A response is `tell <query id> <node id>
+ * The internal channel. A query is `query <query id> <channel in hex>…`. A response is `response <query id> <node id>
  * <count>…`.
  */
 export const NUMSUB_CHANNEL = '\0eraft:numsub';
@@ -26,6 +26,7 @@ export class ClusterNumsub {
   readonly #countLocal: (channel: string) => number;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
+  /** @param feed - Delivers published messages to `onMessage`, but only while it is retained. */
   constructor(service: RedisService, store: RedisStore, feed: ChangeFeed, countLocal: (channel: string) => number) {
     this.#service = service;
     this.#store = store;
@@ -47,6 +48,7 @@ export class ClusterNumsub {
       finish = resolve;
     });
     this.#pendingQueries.set(id, ([nodeId = 0, ...counts]) => {
+      // `>>> 0` turns a malformed count, such as NaN, into a valid integer.
       if (pendingNodes.delete(nodeId)) sums = sums.map((sum, i) => sum + ((counts[i] ?? 0) >>> 0));
       if (pendingNodes.size === 0) finish();
     });
@@ -65,9 +67,10 @@ export class ClusterNumsub {
   }
 
   onMessage(message: string): void {
-    // untrusted: clients can publish to this channel
+    // The message is untrusted, because clients can publish to this channel.
     const [kind, id = '', ...fields] = message.split(' ', 3 + CHANNELS_MAX);
     if (kind === 'response') this.#pendingQueries.get(id)?.(fields.map(Number));
+    // A pending query with this id is this node's own.
     if (kind !== 'query' || this.#pendingQueries.has(id)) return;
     const counts = fields.map((channel) => this.#countLocal(Buffer.from(channel, 'hex').toString('latin1')));
     // if this fails, the querying node times out
@@ -77,6 +80,7 @@ export class ClusterNumsub {
   async #publish(fields: readonly (string | number)[]): Promise<void> {
     const commands = [['publish', NUMSUB_CHANNEL, fields.join(' ')].map(fromLatin1)];
     const result = await this.#store.run({ commands, keys: [], resp3: false });
+    // An error reply means that the message is too large.
     if (result.replies()[0]?.startsWith('-')) throwRedisError(TOO_MANY_CHANNELS);
   }
 }

@@ -13,8 +13,9 @@ const KEYSPACE_PREFIX = '__keyspace@0__:';
 const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
 
 /**
- * A key's `__keyspace` channel requires read access to that key. `__keyevent` channels reveal all keys, so they require
- * read access to all of them.
+ * Returns the permissions that a subscription requires. Sentinel's failover channels require none. A key's `__keyspace`
+ * channel requires read access to that key. `__keyevent` channels can name any key, so they require read access to all
+ * keys.
  */
 function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
   if (SENTINEL_CHANNELS.test(name)) return [];
@@ -35,6 +36,7 @@ function subscribeCommand(commandName: string, kind: SubscriptionKind): Command 
       if (kind === 'pattern') names.forEach(validatePattern);
       if (names.some(({ length }) => length > CHANNEL_BYTES_MAX))
         throwRedisError('ERR channel exceeds maximum allowed size');
+      // Pipelined SUBSCRIBE commands run concurrently, but each takes effect only after the previous one.
       const subscribed = session.context.broker.subscribe(session, kind, names, session.lastSubscribe);
       session.lastSubscribe = subscribed.catch(() => undefined);
       const counts = await subscribed;
@@ -57,6 +59,7 @@ function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Comman
         session.context.broker.unsubscribe(session, kind, name);
         return confirm(bulk(name));
       });
+      // Without any subscriptions, Redis still sends one confirmation, with a nil name.
       return replies.join('') || confirm(nil(session.resp3));
     },
   };
@@ -71,6 +74,7 @@ export const PUBSUB_COMMANDS: Commands = {
     arity: 3,
     ordering: 'publish',
     permissions: (args) => [keyPermission('write', argAt(args, 1))],
+    // The message goes through the Raft log. The reply counts only the receivers on this node.
     replicated: ({ context }, args) => ({
       args,
       keys: [],

@@ -21,6 +21,7 @@ export const integerOfReply = (reply: Reply): number => Number.parseInt(reply.sl
 export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
 export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
 export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;
+/** Encodes an out-of-band message, such as one from pub/sub. */
 export const push = (resp3: boolean, items: readonly Reply[]): Reply =>
   `${resp3 ? '>' : '*'}${items.length}\r\n${items.join('')}`;
 
@@ -61,6 +62,7 @@ export function errorReply(error: unknown): Reply | undefined {
 }
 
 function errorPrefix({ code, outcome, retryable }: EraftError): string {
+  // The write may or may not have been applied.
   if (outcome === 'unknown') return 'UNCERTAIN';
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
   return retryable ? 'TRYAGAIN' : 'ERR';

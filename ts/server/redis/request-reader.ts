@@ -24,8 +24,8 @@ const EMPTY = Buffer.alloc(0);
 export class RequestReader {
   readonly #parser: Parser;
   /**
-   * The received bytes, followed in memory by `#spareCapacity` unused ones. They are never overwritten, because parsed
-   * arguments point into them.
+   * The received bytes, followed in memory by `#spareCapacity` unused bytes. Received bytes are never overwritten,
+   * because parsed arguments point into them.
    */
   #buffer: Buffer = EMPTY;
   #spareCapacity = 0;
@@ -38,6 +38,7 @@ export class RequestReader {
   #validatedEnd = 0;
   /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
   #argsRemaining: number | undefined;
+  /** True while the current request is being skipped, because it exceeds REQUEST_BYTES_MAX. */
   #isTooLarge = false;
   #parsedArgs: Args = [];
 
@@ -65,6 +66,7 @@ export class RequestReader {
       this.#buffer = Buffer.from(this.#buffer.buffer, this.#buffer.byteOffset + keepFrom, length);
       this.#spareCapacity -= chunk.copy(this.#buffer, keptBytes);
     } else {
+      // Allocate spare capacity in proportion to the kept bytes, so that a large request is copied only a few times.
       this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
       this.#spareCapacity = keptBytes;
     }
@@ -80,11 +82,13 @@ export class RequestReader {
   next(): Args | undefined {
     while (this.#argsRemaining === undefined) {
       if (this.#requestStart === this.#buffer.length) {
+        // Everything is consumed, so this releases the buffer.
         this.append(EMPTY);
         return undefined;
       }
       if (this.#buffer[this.#requestStart] !== STAR) {
         const args = this.#readInline();
+        // Skip blank lines. Return anything else, including undefined for an incomplete line.
         if (args?.length !== 0) return args;
         continue;
       }
@@ -101,12 +105,15 @@ export class RequestReader {
         );
       const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
       if (length === undefined) return undefined;
-      this.#validatedEnd += length + 2;
+      this.#validatedEnd += length + 2; // the argument and its CRLF
       this.#isTooLarge ||= this.#validatedEnd - this.#requestStart > REQUEST_BYTES_MAX;
     }
     return this.#validatedEnd > this.#buffer.length ? undefined : this.#decode();
   }
 
+  /**
+   * Consumes the current request. The parser sets `#parsedArgs` synchronously; it stays empty for an oversized request.
+   */
   #decode(): Args {
     if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#validatedEnd));
     const args = this.#parsedArgs;

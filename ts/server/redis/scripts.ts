@@ -1,6 +1,6 @@
-// EVAL, EVALSHA and SCRIPT. Every call writes the script's source to the log, so no replica can lack a script. The
-// SHA-1 cache is local to each node. Another node replies NOSCRIPT, and the client resends the source, as after a Redis
-// failover.
+// EVAL, EVALSHA and SCRIPT. Every call writes the script's source to the Raft log, so no replica can lack a script. The
+// SHA-1 cache is local to each node. A node that has not cached a script replies NOSCRIPT, and the client resends the
+// source, as after a Redis failover.
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
@@ -25,12 +25,18 @@ function declaredKeys(args: Args): Args {
   return args.slice(3, 3 + Math.max(0, parseInteger(args[2])));
 }
 
+/**
+ * Defines a command that runs a script. It `mayRetry`, because a script is run again if it uses an undeclared key in
+ * another shard.
+ */
 function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScript): Command {
   const commandName = fromLatin1(name);
   return {
     arity: -3,
     ordering: 'write',
     mayRetry: true,
+    // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
+    // READ_EMPTY_RANGE is held by every user who may read some key.
     permissions: (args) =>
       declaredKeys(args).length === 0
         ? [READ_EMPTY_RANGE]
@@ -48,6 +54,7 @@ export const SCRIPT_COMMANDS: Commands = {
   eval_ro: evalCommand('eval_ro', cacheScript),
   evalsha: evalCommand('eval', lookUpScript),
   evalsha_ro: evalCommand('eval_ro', lookUpScript),
+  // The source goes through the log too, so that the state machine compiles it and reports syntax errors.
   'script|load': {
     arity: 3,
     ordering: 'write',

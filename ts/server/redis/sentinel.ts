@@ -19,7 +19,7 @@ interface Topology {
 export class Sentinel {
   readonly #service: RedisService;
   readonly #broker: Broker;
-  /** The master that was last announced, or first reported, under each name. */
+  /** For each master name, the node that clients were last told is the master. `onLeaderChange` compares against it. */
   readonly #reportedMasters = new Map<string, RedisNode>();
 
   constructor(service: RedisService, broker: Broker) {
@@ -28,8 +28,10 @@ export class Sentinel {
   }
 
   /**
-   * @throws RedisError if there is no leader. This node may be partitioned, and the error makes the client try another
-   *   one.
+   * Returns the master and the other nodes, as Sentinel reports them under the master name `name`.
+   *
+   * @throws RedisError if no leader is known. This node may be partitioned, and the error makes the client try another
+   *   node.
    */
   async topology(name: string): Promise<Topology> {
     const nodes = await discoverRedisNodes(this.#service);
@@ -46,12 +48,13 @@ export class Sentinel {
       if (master === undefined || master.nodeId === previous.nodeId) continue;
       this.#reportedMasters.set(name, master);
       const message = [name, previous.host, previous.port, master.host, master.port].join(' ');
+      // The filter keeps the message from general pattern subscriptions, such as `*`.
       void this.#broker.deliver('+switch-master', message, (pattern) => pattern.includes('switch-master'));
     }
   }
 }
 
-/** Prefers the leader. If it has no Redis listener, picks any node that has a leader. */
+/** Prefers the Raft leader. If the leader has no Redis listener, picks any node that knows a leader. */
 function chooseMaster(nodes: readonly RedisNode[]): RedisNode | undefined {
   return nodes.find(({ isLeader }) => isLeader) ?? nodes.find(({ hasLeader }) => hasLeader);
 }
@@ -65,6 +68,7 @@ function describeNode(
     name: `${host}:${port}`,
     ip: host,
     port,
+    // A Redis run id has 40 characters.
     runid: String(nodeId).padStart(40, '0'),
     ...extraFields,
   });

@@ -54,6 +54,7 @@ export interface RedisServerOptions extends RedisAddresses {
    */
   readonly memoryBytesMax: number;
   readonly tls?: TlsContext | undefined;
+  /** The time that `close` allows for commands in flight. */
   readonly drainMs: number;
   readonly logger: Logger;
 }
@@ -69,6 +70,7 @@ export class RedisServer {
     memoryBytes: 0,
   };
   readonly #options: RedisServerOptions;
+  /** Its timers do not keep the process running. */
   readonly #clock = systemClock({ keepAlive: false });
   readonly #connections = new Set<RedisConnection>();
   readonly #server = createServer({
@@ -96,6 +98,7 @@ export class RedisServer {
     const accept = (socket: Socket): void => this.#accept(socket);
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
+      // At most a quarter of the connections may be in the TLS handshake.
       pendingMax: this.#server.maxConnections / 4,
       onAccepted: accept,
       encodeRejection: (reason) => `-ERR ERAFT_TLS: ${reason}\r\n`,
@@ -110,6 +113,7 @@ export class RedisServer {
     return this.#formatAddress(this.#options.listen.host);
   }
 
+  /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
     const { logger, listen, advertise } = this.#options;
     const { stats } = this;
@@ -129,6 +133,7 @@ export class RedisServer {
       preAuth: new PreAuthConnections(
         this.#clock,
         this.#options.handshakeMs,
+        // At most a tenth of the connections may be unauthenticated.
         Math.ceil(this.#options.connectionsMax / 10),
       ),
       stats,
@@ -160,6 +165,7 @@ export class RedisServer {
     });
     await closed;
     drainTimer.cancel();
+    // All connections are closed, so there is no reason to wait for pending calls.
     await this.#context?.store.close({ timeoutMs: 1 });
   }
 

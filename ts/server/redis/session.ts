@@ -18,6 +18,7 @@ import { Transaction } from './transaction.js';
 export interface RedisContext {
   readonly service: RedisService;
   readonly store: RedisStore;
+  /** Holds the pub/sub subscriptions. */
   readonly broker: Broker;
   readonly sentinel: Sentinel;
   /** Maps SHA-1 digests to script sources. */
@@ -25,8 +26,10 @@ export interface RedisContext {
   /** Maps SCAN cursors to the last key that was returned. */
   readonly cursors: LruCache;
   readonly sessions: Set<Session>;
+  /** The connections that have not yet authenticated. */
   readonly preAuth: PreAuthConnections;
   readonly stats: RedisStats;
+  /** Spreads long work over several event-loop turns. */
   readonly timeSlicer: TimeSlicer;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -58,7 +61,7 @@ export class Session {
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   lastSubscribe: Promise<unknown> = Promise.resolve();
   resp3 = false;
-  /** Undefined until the client has authenticated. */
+  /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
   caller: Caller | undefined;
 
   constructor(context: RedisContext, connection: SessionConnection, id: number) {
@@ -88,6 +91,7 @@ export class Session {
     this.caller?.close();
     this.caller = undefined;
     const { certificate } = this.connection;
+    // This succeeds without AUTH if access control is off, or if the certificate identifies a user.
     const authError = this.authenticate(certificate === undefined ? undefined : { user: '', secret: '', certificate });
     if (authError !== undefined) this.context.preAuth.add(this.connection);
   }
@@ -108,12 +112,16 @@ export class Session {
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
     this.caller = caller;
+    // Subscriptions count against the user's quota of eraft watches, which is unrelated to the WATCH command.
     caller.setWatchCount(this.subscriptions);
     context.preAuth.delete(connection);
     return undefined;
   }
 
-  /** Executes one command in the state machine, through the Raft log. */
+  /**
+   * Executes one command in the state machine, through the Raft log. If the command names a key that has changed since
+   * WATCH, the next EXEC fails.
+   */
   async runReplicated(command: ReplicatedCommand): Promise<Reply> {
     const { args, keys, aclScope } = command;
     const watched = this.transaction.watchedStampsFor(keys);

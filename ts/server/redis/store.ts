@@ -1,9 +1,9 @@
-// The Redis server's access to the store: the `KeyValue` API, plus Redis commands that go through the Raft log and are
-// interpreted by the state machine (native/core/src/store/apply/redis.rs).
+// The Redis server's access to the store: eraft's own client API, plus Redis commands that go through the Raft log and
+// are interpreted by the state machine (native/core/src/store/apply/redis.rs).
 //
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
 // undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
-// with it.
+// with that key declared.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
@@ -20,14 +20,17 @@ import type { Args } from './request-reader.js';
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
   readonly commands: readonly Args[];
-  /** The keys that determine the shards. Without keys, the request runs in the first shard. */
+  /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
   readonly keys: Args;
   readonly resp3: boolean;
-  /** Watched keys, each with the version stamp that WATCH returned. */
+  /** The keys under WATCH, each with the version stamp (revision and expiry time) that it had at that time. */
   readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
   /** If true, no command runs if a watched key has changed. */
   readonly ifUnchanged?: boolean;
-  /** The whole request is rolled back if a command accesses a key outside this scope. */
+  /**
+   * The key prefixes that the user may read and write. The whole request is rolled back if a command accesses another
+   * key.
+   */
   readonly aclScope?: AclScope | undefined;
 }
 
@@ -59,7 +62,9 @@ export class RedisResult {
     return this.#status === RESULT_STATUS.keyMissing ? Buffer.from(this.#bytes ?? SMALLEST_KEY) : undefined;
   }
 
-  /** True if the replies were omitted, because the results of the whole batch must fit into one frame. */
+  /**
+   * True if the replies were omitted, because all writes that were sent together share one response of limited size.
+   */
   get isReplyOmitted(): boolean {
     return this.#bytes === undefined;
   }
@@ -81,11 +86,13 @@ export class RedisResult {
   }
 }
 
-const BYTES_CODEC = createCodec('bytes', 'bytes');
+const BYTES_CODEC = createCodec(/* keys */ 'bytes', /* values */ 'bytes');
 const RESULT_DECODER: ResultDecoder = {
+  // A blind write would return only its revision.
   isBlind: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
+    // For a Redis request, the result's `revision` field carries a RESULT_STATUS.
     return new RedisResult(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
   },
 };
@@ -96,6 +103,7 @@ export function isValidKey(key: Buffer): boolean {
 }
 
 export class RedisStore extends KeyValueClient {
+  /** The client's internals, such as its shard map, clock and write queue. */
   readonly deps: TypedHandleDeps = KeyValueClient.depsOf(this);
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
@@ -108,16 +116,16 @@ export class RedisStore extends KeyValueClient {
    */
   async run(request: RedisRequest): Promise<RedisResult> {
     const timeMs = Date.now(); // constant across retries, because a script may derive keys from the time
-    const result = await this.#runOnce(request, [], timeMs);
+    const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
     this.#validateKeyCount(request);
     this.hasSeenUndeclaredKeys = true;
-    // Serialize the retries of one script. If it derives keys from a counter, concurrent runs would keep changing the
-    // keys that it needs.
+    // Run the retries of one script one at a time. If the script derives keys from a counter, concurrent runs would
+    // keep changing the keys that it needs.
     const { clock, timeoutMs } = this.deps;
     const deadline = clock.now() + timeoutMs;
-    const script = toByteString(request.commands[0]?.[1]);
+    const script = toByteString(request.commands[0]?.[1]); // the first argument of EVAL
     const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
     const retry = this.#retriesByScript.get(script)?.then(run, run) ?? run();
     this.#retriesByScript.set(script, retry);
@@ -161,15 +169,24 @@ export class RedisStore extends KeyValueClient {
     return new Promise((resolve, reject) => {
       const { deps } = this;
       deps.assertOpen();
-      const call = new WriteCall(deps.turn.now() + deps.timeoutMs, resolve, reject, RESULT_DECODER, BYTES_CODEC, []);
-      deps.writes.submit(call, encodeRequest(request, discoveredKeys, timeMs), undefined);
+      const call = new WriteCall(
+        deps.turn.now() + deps.timeoutMs,
+        resolve,
+        reject,
+        RESULT_DECODER,
+        BYTES_CODEC,
+        /* keys */ [],
+      );
+      deps.writes.submit(call, encodeRequest(request, discoveredKeys, timeMs), /* signal */ undefined);
     });
   }
 }
 
 /**
- * Encodes a request as one `redis` command, followed by its watched and declared keys. It runs in the shard of the most
- * recently discovered key, which probably has further undeclared keys, or else in the shard of its greatest key.
+ * Encodes a request as one `redis` command, followed by an `unchanged` subcommand for each watched key and a `uses`
+ * subcommand for each further declared key. The `redis` command's own key selects the shard that executes it. That is
+ * the most recently discovered key, whose shard probably has further undeclared keys, or else the greatest declared
+ * key.
  */
 function encodeRequest(
   { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
@@ -194,12 +211,13 @@ function encodeRequest(
 
 /**
  * Returns the distinct keys in descending order. If they do not fit into a write batch, returns only the greatest and
- * the least. That suffices if one shard has both, because it then has all keys between them.
+ * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
  */
 function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
   const sorted = keys.filter(isValidKey).sort((a, b) => Buffer.compare(b, a));
   const unique = sorted.filter((key, i) => sorted[i + 1]?.equals(key) !== true);
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
+  // The 64 KiB are a margin for the rest of the batch.
   const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }

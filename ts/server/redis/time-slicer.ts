@@ -10,8 +10,8 @@ export class TimeSlicer {
   readonly #clock: Clock;
   readonly #deferred = new Set<() => void>();
   /**
-   * The end of the current time slice. The slice starts when `isExhausted` is first read, and this is undefined until
-   * then.
+   * The end of the current time slice, or undefined if none has started. The first read of `isExhausted` starts a
+   * slice.
    */
   #sliceEnd: number | undefined;
   #isTurnEndScheduled = false;
@@ -54,6 +54,7 @@ export class TimeSlicer {
   #scheduleTurnEnd(): void {
     if (this.#isTurnEndScheduled) return;
     this.#isTurnEndScheduled = true;
+    // The deferred work gets a fresh slice, and so does the next turn.
     this.#clock.endOfTurn(() => {
       this.#sliceEnd = undefined;
       for (const work of this.#deferred) {

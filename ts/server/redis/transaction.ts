@@ -57,6 +57,7 @@ export class Transaction {
   }
 
   add(command: Command, args: Args): Reply {
+    // In the log, the command and each of its arguments have a 4-byte length.
     this.#queuedBytes += args.reduce((bytes, arg) => bytes + 4 + arg.length, 4);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
       this.markFailed();
@@ -103,6 +104,7 @@ export class Transaction {
         keys,
         resp3: false,
       });
+      // Each reply is a bulk string, which ends with the stamp and CRLF.
       for (const [i, reply] of result.replies().entries())
         this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
     } catch (error) {
@@ -113,6 +115,9 @@ export class Transaction {
     return OK;
   }
 
+  /**
+   * Returns the version stamps of those `keys` that are watched, or undefined if the connection watches no keys at all.
+   */
   watchedStampsFor(keys: Args): (readonly [string, string])[] | undefined {
     if (!this.isWatching) return undefined;
     return keys.map(toByteString).flatMap((key) => {
@@ -144,8 +149,10 @@ export class Transaction {
       aclScope: caller?.aclScope,
     });
     if (result.hasWatchedKeyChanged) return abortedReply;
+    // Reversed, so that `pop` returns them in order.
     const replicatedReplies = result.replies().reverse();
     const replies: Reply[] = [];
+    // The replies of the commands that run on this node have the same size limit as a request.
     let remainingBytes = REQUEST_BYTES_MAX;
     for (const step of steps) {
       if (typeof step !== 'function') replies.push(await postProcessReply(step, replicatedReplies.pop()));
@@ -178,8 +185,8 @@ export class Transaction {
 
 /**
  * Returns true if a write has a value above eraft's size limit, which aborts the whole transaction. Redis has no such
- * limit, so its clients would not expect one write to fail while the others are applied. Scripts (`mayRetry`) are
- * exempt, because their arguments are not necessarily stored.
+ * limit, so its clients would not expect one write to fail while the others are applied. Script commands, which are
+ * those with `mayRetry`, are exempt, because their arguments are not necessarily stored.
  */
 function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
   return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);

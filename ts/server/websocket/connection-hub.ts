@@ -1,4 +1,6 @@
 // Tracks all WebSocket connections of a server: their shared memory limits, statistics, leader broadcasts and shutdown.
+// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata. A "turn" is one iteration
+// of the event loop.
 import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
@@ -21,7 +23,9 @@ export interface ConnectionStats {
   bytesInFlight: number;
   opened: number;
   frames: number;
+  /** The number of times that a connection was paused because its client read responses too slowly. */
   paused: number;
+  /** Connections that were closed because the client did not read its responses. */
   closedSlow: number;
   readonly rejected: Map<ErrorCode, number>;
 }
@@ -58,7 +62,8 @@ export class ConnectionHub implements ConnectionDeps {
   #awaitingFlush: ClientConnection[] = [];
   #awaitingTurnEnd: ClientConnection[] = [];
   #service: ServedService | undefined;
-  #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, '', META_GROUP);
+  /** The encoded announcement of the current leader and all nodes' addresses. Id 0 means that no leader is known. */
+  #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, /* endpoints */ '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
   #onIdle: (() => void) | undefined;
@@ -96,8 +101,9 @@ export class ConnectionHub implements ConnectionDeps {
     const { remote = '', certificate } = request;
     const caller = this.authenticate(
       { remote, certificate, authorization: request.header('authorization') },
-      () => undefined,
+      /* onRevoked */ () => undefined,
     );
+    // Accept the upgrade. The connection authenticates again when it opens, so release this trial login.
     if (!EraftError.is(caller)) return void caller.close();
     this.countRejection(caller.code);
     return { status: caller.code === 'ERAFT_UNAUTHENTICATED' ? 401 : 503, body: `${caller.message}\n` };
@@ -135,7 +141,7 @@ export class ConnectionHub implements ConnectionDeps {
     for (const connection of this.#connections) connection.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
-  // ---- ConnectionDeps
+  // ---- ConnectionDeps: called by each connection, and documented in connection.ts
 
   authenticate(
     source: Pick<BackendSocket, 'remote' | 'authorization' | 'certificate'>,
@@ -162,8 +168,8 @@ export class ConnectionHub implements ConnectionDeps {
     return this.#leaderFrame;
   }
 
-  admit(bytes: number, connectionBytes: number): EraftError | undefined {
-    if (!this.requestMemory.tryReserve(bytes + ITEM_OVERHEAD_BYTES, connectionBytes)) {
+  admit(bytes: number, requiredFreeBytes: number): EraftError | undefined {
+    if (!this.requestMemory.tryReserve(bytes + ITEM_OVERHEAD_BYTES, requiredFreeBytes)) {
       const { usedBytes, bytesMax } = this.requestMemory;
       return new EraftError(
         'ERAFT_OVERLOADED',
@@ -194,6 +200,7 @@ export class ConnectionHub implements ConnectionDeps {
   }
 
   scheduleFlush(connection: ClientConnection): void {
+    // Only the first connection in the list schedules the callback, which serves all of them.
     if (this.#awaitingFlush.push(connection) > 1) return;
     this.#defer(() => {
       const connections = this.#awaitingFlush;

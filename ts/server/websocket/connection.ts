@@ -36,10 +36,10 @@ export interface ConnectionDeps extends ResponseWriterDeps {
   /**
    * Reserves memory for a request frame. `onResponded` releases it.
    *
-   * @param connectionBytes - The bytes that the same connection already has in flight.
+   * @param requiredFreeBytes - The memory that must remain free afterwards, for other connections and users.
    * @returns The error to respond with, or undefined if the frame is admitted.
    */
-  admit(bytes: number, connectionBytes: number): EraftError | undefined;
+  admit(bytes: number, requiredFreeBytes: number): EraftError | undefined;
   onResponded(bytes: number): void;
   /** Calls the connection's `flush` before control returns to the event loop. */
   scheduleFlush(connection: ClientConnection): void;
@@ -56,16 +56,18 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly #writer: ResponseWriter;
   #state: 'new' | 'handshaking' | 'open' | 'closing' | 'closed' = 'new';
   /**
-   * The authenticated client. It counts against its user's limits even before the handshake. If authentication failed,
-   * it is undefined and `#authError` is the response to the hello frame.
+   * The authenticated client. It counts against its user's limits even before the handshake. `caller.isClosed` becomes
+   * true when its credentials are revoked, while the connection may still be open. If authentication failed, `caller`
+   * is undefined and `#authError` is the response to the hello frame.
    */
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
+  /** Tracks the administrative requests in flight, and writes their outcomes to the audit log. */
   readonly #auditor = new FrameAuditor();
   /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
-  /** The requests in flight that are watches. */
+  /** The requests in flight that are watches: long-lived requests that wait for changes to keys. */
   readonly #watches = new NumberMap<true>();
   #framesThisTurn = 0;
   #isDraining = false;
@@ -124,12 +126,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   onDrain(): void {
+    // The socket may be paused for two reasons: unread responses, and too many frames in this turn.
     if (this.#writer.onDrain() && !this.#hasReachedTurnLimit()) this.#socket.resume();
   }
 
   onClose(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
+    // Logs the pending administrative requests with an unknown outcome.
     this.#auditor.abandon();
     this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
     this.caller?.close();
@@ -156,11 +160,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#handleHelloResponse(frame, kind === FRAME.welcome);
       return;
     }
+    const completesAdminRequest = this.#auditor.onResponse(frame);
     // After the credentials were revoked, only responses to administrative requests are still sent.
-    if (!this.#auditor.onResponse(frame) && this.caller?.isClosed) return;
+    if (!completesAdminRequest && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
+    // A leader announcement is unsolicited, so it completes no request.
     if (kind === FRAME.leader) this.#leaderSent = true;
     else this.#release(readRequestId(frame));
+    // Copy the frame and send it later, unless it is large and the socket makes its own copy.
     if (frame.length < LARGE_FRAME_BYTES || this.#socket.copiesOnSend !== true) this.#enqueue(Buffer.from(frame));
     else {
       this.#enqueue(frame);
@@ -188,7 +195,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#state === 'open') this.#enqueue(frame);
   }
 
-  /** Sends the responses that were queued in this turn. */
+  /** Sends the queued responses. */
   flush(): void {
     if (this.#state !== 'closed') this.#writer.flush();
   }
@@ -287,9 +294,11 @@ export class ClientConnection implements ConnectionEvents, Requester {
       );
       return;
     }
+    // `fairShare` tracks the memory that all connections of this user hold, under the hub as the key. The more they
+    // hold, the more must remain free for other users.
     const rejection =
       caller.authorize(framePermissions, bytes, bytes.length) ??
-      (isWatch ? caller.checkWatchLimit(1) : undefined) ??
+      (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
       this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.fairShare?.requiredReserve(this.#hub) ?? 0));
     if (rejection !== undefined) {
       this.#rejectRequest(header, rejection);
@@ -330,12 +339,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
   // ---- Responses
 
   #enqueue(frame: Uint8Array): void {
+    // `enqueue` returns true for the first frame since the last flush.
     if (this.#writer.enqueue(frame)) this.#hub.scheduleFlush(this);
   }
 
   #closeWithError(error: EraftError, code: number): void {
     this.#hub.countRejection(error.code);
-    this.#enqueue(encodeError(error, META_GROUP, 0));
+    this.#enqueue(encodeError(error, META_GROUP, /* requestId */ 0));
+    // A WebSocket close reason is limited to 123 bytes.
     this.close(code, error.message.slice(0, 120));
   }
 

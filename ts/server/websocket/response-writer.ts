@@ -8,6 +8,7 @@ export interface ResponseWriterDeps {
   readonly limits: ServerLimits;
   /** Timers of this clock must not keep the process alive. */
   readonly clock: Clock;
+  /** The server-wide memory limit for responses that clients have not yet read. */
   readonly responseMemory: ResponseMemory;
   onClientPaused(remote: string, bufferedBytes: number): void;
   onClientTooSlow(remote: string): void;
@@ -18,6 +19,7 @@ export interface ResponseWriterDeps {
  * read its responses, the writer first stops reading its requests, and eventually disconnects it.
  */
 export class ResponseWriter {
+  /** True while the client's requests are not read, because it has too many unread responses. */
   isPaused = false;
   readonly #hub: ResponseWriterDeps;
   readonly #socket: BackendSocket;
@@ -35,6 +37,7 @@ export class ResponseWriter {
     this.#socket = socket;
   }
 
+  /** The size of response that this connection can accept now: 'any', 'small' or 'none'. */
   get sendCapacity(): SendCapacity {
     const { limits, responseMemory } = this.#hub;
     const bytes = this.#bufferedBytes + this.#pendingBytes;
@@ -62,11 +65,17 @@ export class ResponseWriter {
       return;
     }
     this.#updateBufferedBytes();
+    // The queued frames had reduced `sendCapacity`, so the node may have postponed reads for this client. The socket
+    // took all frames at once, so `#updateBufferedBytes` saw no change. Report the progress here, to resume those
+    // reads.
     if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#hub.responseMemory.onRead();
     if (!this.isPaused && this.#bufferedBytes > this.#hub.limits.pauseBytes) this.#pause();
   }
 
-  /** Called when the socket's send buffer has shrunk. Returns true if the connection was paused and can now resume. */
+  /**
+   * Call this when the socket's send buffer has shrunk. Returns true if the writer was paused and no longer is. The
+   * caller then resumes the socket.
+   */
   onDrain(): boolean {
     this.#updateBufferedBytes();
     if (!this.isPaused || this.#socket.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
@@ -83,7 +92,7 @@ export class ResponseWriter {
   /** Releases the timer and the accounted memory after the connection has closed. */
   dispose(): void {
     this.stopTimer();
-    this.#hub.responseMemory.setUnreadBytes(this, 0, () => undefined);
+    this.#hub.responseMemory.setUnreadBytes(this, /* unreadBytes */ 0, () => undefined);
     this.#pendingFrames = [];
   }
 
@@ -122,6 +131,7 @@ export class ResponseWriter {
     });
   }
 
+  /** Total bytes that have left the socket's send buffer. */
   get #deliveredBytes(): number {
     return this.#sentBytes - this.#socket.bufferedBytes;
   }
