@@ -12,12 +12,13 @@ import type { TlsContext } from '../tls/tls.js';
 import { sendJoinRequest } from '../transport/join-client.js';
 import { isLoopbackAddress, isRemoteAddress, LoopbackJoinError } from './loopback.js';
 
+/** Maps the role names in the cluster's reply to the roles of a Raft configuration. */
 const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
 /** Long enough for an election, a membership change that is already in progress, and this join. */
 const JOIN_TIMEOUT_MS = 30_000;
 /**
- * The timeouts of successive attempts to connect as a client. After each one the endpoints are also tried as peer
- * addresses, because embedded stores may have no client listener.
+ * The timeouts of successive attempts to connect to a client port. After each failed attempt the endpoints are also
+ * tried as peer (node-to-node) ports, because a node that is embedded in an application may have no client port.
  */
 const CONNECT_TIMEOUTS_MS = [1_000, 5_000, 24_000];
 
@@ -35,6 +36,7 @@ export async function joinCluster(
   token?: string,
   isRemote: RemoteAddressCheck = isRemoteAddress,
 ): Promise<JoinResult> {
+  // With TLS, the node's certificate dictates its node id.
   const joinRequest = tls === undefined ? request : { ...request, id: tls.credentials.nodeId };
   let lastError: unknown;
   for (const timeoutMs of CONNECT_TIMEOUTS_MS) {
@@ -86,21 +88,22 @@ async function joinViaClientPort(
     }
     return await client.cluster.join(joinRequest, { timeoutMs: JOIN_TIMEOUT_MS });
   } finally {
+    // Do not wait for pending calls.
     await client.close({ timeoutMs: 1 });
   }
 }
 
 /**
- * Returns true if a new node has a loopback address, so that all members must be on this machine. `isRetry` is set for
- * a node that has joined before.
+ * Returns true if a new node has a loopback address, so that all members must be on this machine. A request with
+ * `isRetry` is exempt, because the cluster has already accepted that node in an earlier attempt.
  */
 function requiresSameMachine({ address, isRetry = false }: JoinRequest): boolean {
   return !isRetry && isLoopbackAddress(address);
 }
 
 /**
- * Joins through a peer port. The member list is not available there before joining, so only `address` is checked for
- * being remote.
+ * Joins through a peer port. The member list is not available there before joining, so the loopback check covers only
+ * the contacted node, `address`. Returns null if no node responds.
  */
 async function joinViaPeerPort(
   address: string,
@@ -111,8 +114,9 @@ async function joinViaPeerPort(
 ): Promise<MembersReply | null> {
   if (!requiresSameMachine(joinRequest) || !(await isRemote(address)))
     return await sendPeerJoinRequest(address, joinRequest, tls, token);
-  // A node with a loopback address must not join this remote node. Send the request with `isRetry`, which never adds a
-  // member, to find out whether `address` is an eraft node at all.
+  // A node with a loopback address must not join this remote node. But `address` may not be an eraft node at all, so
+  // probe it with an `isRetry` request. Such a request never adds a member: an eraft node rejects the unknown sender
+  // with ERAFT_IDENTITY_MISMATCH.
   return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
     const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_IDENTITY_MISMATCH';
     throw isUnknownNode ? new LoopbackJoinError(joinRequest.address, address) : error;
@@ -127,8 +131,8 @@ async function sendPeerJoinRequest(
   token?: string,
 ): Promise<MembersReply | null> {
   const frame = encodeMembersRequest({ type: 'join', ...joinRequest }, token);
-  // The request id is 1, because this is the only request on its connection.
-  writeFrameHeader(frame, 0, FRAME.members, META_GROUP, 1, JOIN_TIMEOUT_MS);
+  // Membership requests go to the meta group, the Raft group that stores cluster metadata.
+  writeFrameHeader(frame, /* offset */ 0, FRAME.members, META_GROUP, /* requestId */ 1, JOIN_TIMEOUT_MS);
   const response = await sendJoinRequest(address, frame, JOIN_TIMEOUT_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
     return null;
@@ -139,7 +143,11 @@ async function sendPeerJoinRequest(
   return decodeMembersReply(frameBody(response));
 }
 
-/** Converts the cluster's reply to the id and configuration with which the new node starts. */
+/**
+ * Converts the cluster's reply to the node id and the Raft configuration with which the new node starts. `index` is the
+ * configuration's log index, and `bootstrapId` is like etcd's initial cluster token. See `GroupConf` for the other
+ * fields.
+ */
 export function toJoinResult(
   { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
   { directoryId }: JoinRequest,

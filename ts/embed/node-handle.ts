@@ -20,6 +20,7 @@ export interface NodeHandle {
   readonly state: NodeState;
   /** Undefined if the node runs in another process or thread. */
   readonly node: KvNode | undefined;
+  /** Resolves when the cluster has an id and a leader is known. Undefined means no timeout. */
   ready(timeoutMs: number | undefined): Promise<void>;
   metrics(): Promise<MetricsSnapshot>;
   close(): Promise<void>;

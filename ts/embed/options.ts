@@ -46,13 +46,13 @@ export interface NodeOptions {
    */
   readonly listen?: string | undefined;
   /**
-   * Certificates that encrypt and authenticate the connections between nodes. Also the default for `serve`. See
-   * docs/encryption.md.
+   * Certificates that encrypt and authenticate the connections between nodes. `Store.serve`, which accepts network
+   * clients, also uses them by default. See docs/encryption.md.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Allows listening on an address other than loopback without the protection that is otherwise required; see
-   * docs/security.md. Also the default for `serve`. Default: false.
+   * Allows listening on an address other than loopback without TLS and access control; see docs/security.md. Also the
+   * default for `Store.serve`. Default: false.
    */
   readonly insecure?: boolean | undefined;
   /**
@@ -119,6 +119,7 @@ const OPTION_NAMES = {
   heartbeatIntervalMs: true,
 } satisfies Record<keyof NodeOptions, true>;
 
+/** The valid option names by section. The section `''` is the top level. */
 const KNOWN_OPTIONS = {
   '': Object.keys(OPTION_NAMES),
   storage: Object.keys(STORAGE_DEFAULTS),
@@ -147,7 +148,8 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
     throw new EraftError('ERAFT_CONFIG', `${problem} when joining a cluster`);
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
-  if (options.tls !== undefined) validateTlsOptions(apiName, options.tls, listen !== undefined);
+  if (options.tls !== undefined) validateTlsOptions(apiName, options.tls, /* hasPeers */ listen !== undefined);
+  // Reject a non-loopback address that is not protected, unless `insecure` is set.
   if (listen) validateExposure(listen, 'nodes', options);
 }
 
@@ -156,6 +158,7 @@ export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
   validateLogSizes(segmentBytes, maxLogBytes);
+  // `timeoutMs` is dropped, because it configures the caller's client and not the node.
   const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...otherOptions } = options;
   const join =
     endpoints === undefined

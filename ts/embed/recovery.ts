@@ -22,7 +22,8 @@ export interface RecoverOptions {
   readonly confirm: (survivor: Survivor) => boolean | Promise<boolean>;
   /**
    * Proceeds even if {@link Survivor.problems} is not empty, and uses the readable part of a corrupted log. Such a log
-   * is opened for repair before `confirm` is called, so use `dryRun` to inspect it safely. Default: false.
+   * is opened for repair, which may modify it, before `confirm` is called. Use `dryRun` to inspect it safely. Default:
+   * false.
    */
   readonly force?: boolean | undefined;
   /**
@@ -34,19 +35,21 @@ export interface RecoverOptions {
 
 /** See `Store.recover`. */
 export async function recover(options: RecoverOptions): Promise<string | null> {
-  assertKnownOptions('Store.recover', options, '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
+  assertKnownOptions('Store.recover', options, /* top level */ '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
   const { dir, confirm, force = false, dryRun = false } = options;
   if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
   if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
   const lastWritten = await lastLogWriteTime(dir);
-  const storage = await openSurvivor(dir, force && !dryRun);
+  const storage = await openSurvivor(dir, /* repair */ force && !dryRun);
   let oldDataDir: string | null = null;
   try {
+    // `recoveredGroups` returns the state that any open loads from disk. It is not specific to unsafe recovery.
     const metaGroupRecovery = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
     if (metaGroupRecovery === undefined) throw noDataError(dir);
     const log = survivingLogOf(metaGroupRecovery, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
     const survivingData = findSurvivingShards(storage);
     if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
+    // The cluster's feature level is like etcd's cluster version. An empty string means that this build supports it.
     const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
     if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
     const survivor = await inspectSurvivor(storage, metaGroupRecovery, log, survivingData, lastWritten);
@@ -62,20 +65,20 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
 }
 
 /**
- * Opens the directory once, which swaps the recovered data into place. If it is locked, a service manager has already
- * restarted the node, and that process completes the swap.
+ * Opens and closes the directory, because opening swaps the new cluster's data into place. If the directory is locked,
+ * a service manager has already restarted the node, and that process completes the swap.
  */
 async function completeDirectorySwap(dir: string): Promise<void> {
   try {
-    await (await openSurvivor(dir, false)).close();
+    await (await openSurvivor(dir, /* repair */ false)).close();
   } catch (error) {
     if (!EraftError.is(error) || error.code !== 'ERAFT_DATA_LOCKED') throw error;
   }
 }
 
 /**
- * Writes the new cluster's data under a new directory id (`directoryId`). Returns the directory in which the old data is kept.
- * `token` identifies the open storage engine.
+ * Writes the new cluster's data under a new directory id, the random id by which peers recognize a data directory.
+ * Returns the path at which the old data is kept. `token` identifies the open storage engine.
  */
 function createNewCluster(
   { token, identity }: Storage,
@@ -84,15 +87,20 @@ function createNewCluster(
   pendingSnapshotIds: readonly string[],
 ): Promise<string> {
   const directoryId = randomBytes(8).toString('hex');
-  return recoverDataDir(token, pendingSnapshotIds, encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId)), {
-    dir,
-    directoryId,
-  });
+  return recoverDataDir(
+    token,
+    pendingSnapshotIds,
+    encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId)),
+    {
+      dir,
+      directoryId,
+    },
+  );
 }
 
 /**
- * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
- * join later are promoted until it is reached.
+ * Returns a configuration with this node as its only voter. `voters`, the target number of voters, is preserved, so
+ * nodes that join later are promoted until it is reached. `nextId` is the lowest node id that was never assigned.
  */
 function singleNodeConf(
   { members, nextId, voters, level, splitLimits }: GroupConf,
@@ -106,12 +114,15 @@ function singleNodeConf(
     voters,
     level,
     splitLimits,
+    // The group was not created by a shard split.
     parent: 0,
   };
 }
 
 /** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
+  // Node id 0 and an empty bootstrap id accept the stored ids. `trackIncarnations` records this start of the directory,
+  // as every node with peers does.
   const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });

@@ -78,8 +78,8 @@ const RETRY_MS = 100;
 const loadServer = () => import('../server/server.js');
 
 /**
- * The server of a Store. If several processes share the data directory, it listens only while this process is the
- * owner, the one that runs the node.
+ * The server of a Store. If several processes share the data directory, the server listens only while this process is
+ * the *owner*: the process that runs the node.
  */
 export class EmbeddedServer implements ServerHandle {
   address: string;
@@ -87,6 +87,7 @@ export class EmbeddedServer implements ServerHandle {
   readonly #options: ServeOptions;
   readonly #defaults: ServeDefaults;
   readonly #releaseKeepAlive: () => void;
+  /** Resolves when the latest `open` has finished, even if it failed. */
   #opening: Promise<unknown> | undefined;
   #listening: { readonly server: Server; readonly node: KvNode } | undefined;
   /** Set only if the server has its own certificate instead of the node's. */
@@ -131,7 +132,10 @@ export class EmbeddedServer implements ServerHandle {
     });
   }
 
-  /** Transfers leadership and then closes the server. Called before the node closes. */
+  /**
+   * Transfers leadership, gives clients a moment to move to the new leader, and closes the server. Called before the
+   * node closes.
+   */
   async transferAndClose(): Promise<void> {
     await this.#listening?.server.transferAndClose(this.#listening.node);
     await this.close();
@@ -156,6 +160,7 @@ export class EmbeddedServer implements ServerHandle {
     this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
     const tls = this.#tls ?? node.tls;
     const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
+    // Include the certificate in the node's status and metrics.
     if (tls !== undefined) node.certificates.add(tls);
     this.#listening = { server, node };
     this.address = server.address;
@@ -166,6 +171,7 @@ export class EmbeddedServer implements ServerHandle {
 
   async #close(): Promise<void> {
     await this.#opening;
+    // Revert to the store's own client address. An empty one announces that this node serves no clients.
     this.#listening?.node.service.advertise(this.#defaults.advertise ?? '');
     await this.#listening?.server.close();
     if (this.#tls !== undefined) this.#listening?.node.certificates.delete(this.#tls);
@@ -183,6 +189,7 @@ const OPTION_NAMES = {
   limits: true,
 } satisfies Record<keyof ServeOptions, true>;
 
+/** The valid option names by section. The section `''` is the top level. */
 const KNOWN_OPTIONS = { '': Object.keys(OPTION_NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
 
 function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): void {
@@ -193,9 +200,10 @@ function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): v
   validateServerLimits({ ...DEFAULT_SERVER_LIMITS, ...options.limits });
   const { listen, advertise = defaults.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) throwConfigError(`server must be 'auto', 'uws' or 'ws', not ${server}`);
-  if (options.tls !== undefined) validateTlsOptions('serve', options.tls, false);
+  if (options.tls !== undefined) validateTlsOptions('serve', options.tls, /* hasPeers */ false);
   validateListenAddress(listen, options, defaults);
   if (options.redis !== undefined) validateListenAddress(options.redis, options, defaults);
+  // `parseHostPort` throws if an address is malformed.
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
   if (advertise !== undefined) parseHostPort(advertise);
   else if (isWildcard(parseHostPort(listen).host))

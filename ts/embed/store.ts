@@ -84,12 +84,14 @@ export class Store extends KeyValueClient {
 
   private constructor(handle: NodeHandle, timeoutMs: number | undefined, serveDefaults: ServeDefaults) {
     const { transport, events } = handle;
+    // A synchronous read from the node's memory. Null is a miss, after which the client sends an ordinary request.
     const readCached: ReadCached = (key, isLinearizable) =>
       handle.node === undefined ? null : handle.node.service.cachedReads.tryRead(key, isLinearizable);
     super({ transport, readCached, traceSource: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#handle = handle;
     this.#serveDefaults = serveDefaults;
-    let wasRemoved = false; // report this node's removal only once
+    // The `leader` event also reports that this node was removed from the cluster. Emit that only once.
+    let wasRemoved = false;
     events.on('leader', (leader) => {
       if (wasRemoved && leader.removed === true) return;
       wasRemoved = leader.removed === true;
@@ -144,9 +146,10 @@ export class Store extends KeyValueClient {
     const opening: Promise<NodeHandle> = shared
       ? SharedDirectory.open(kvNodeOptions, timeoutMs)
       : KvNode.open(kvNodeOptions).then(localNodeHandle);
+    // `protection` uses only the security options, such as `tls`, `auth` and `insecure`.
     const serveDefaults = { advertise, shared, protection: nodeOptions, logger: logger ?? SILENT_LOGGER };
     const store = new Store(await keepAliveUntil(opening), timeoutMs, serveDefaults);
-    // Keep the certificates current, because `serve` or a takeover may need them much later.
+    // Reload the certificates when their files change, because `serve` or a takeover may need them much later.
     store.#stopWatchingTls = tls?.watch();
     return store;
   }
@@ -183,7 +186,8 @@ export class Store extends KeyValueClient {
   }
 
   /**
-   * The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed.
+   * The cluster's random id, as 32 hexadecimal digits. It is an empty string until the cluster has formed, that is,
+   * until it has elected its first leader and committed the id.
    *
    * @example
    * await store.ready();

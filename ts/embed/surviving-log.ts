@@ -18,17 +18,22 @@ export interface SurvivingLog {
   readonly conf: GroupConf;
 }
 
+/**
+ * Combines the state that was loaded from the group's log with the group's latest snapshot, if that is newer. A group
+ * without a stored configuration is taken to have `nodeId` as its only member.
+ */
 export function survivingLogOf(
   groupRecovery: GroupRecovery,
   pendingSnapshot: Snapshot | null,
   nodeId: number,
 ): SurvivingLog {
   const { lastIndex, confRecords } = groupRecovery;
-  // The last element of `termRuns` is the term of the last log entry.
+  // `termRuns` is a flat list of (first index, term) pairs, so its last element is the term of the last log entry.
   const lastTerm = groupRecovery.termRuns.at(-1) ?? groupRecovery.compactedTerm;
   // Compare the terms first, and then the indexes.
   const isSnapshotNewer =
     pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
+  // `confRecords` are the configuration entries in the log, and `conf` is the configuration that precedes them.
   const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? groupRecovery.conf);
   const conf =
     encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);

@@ -44,6 +44,7 @@ interface LocalShard {
 }
 
 const EMPTY_KEY = new Uint8Array(0);
+/** An empty `end` means that the range has no upper bound. `system` marks a group without user keys. */
 const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
 
 export function findSurvivingShards(storage: Storage): SurvivingData {
@@ -76,8 +77,10 @@ function listLocalShards(storage: Storage): LocalShard[] {
     const id = groupRecovery.group;
     const pendingSnapshot = storage.snapshots.latest(id);
     const log = survivingLogOf(groupRecovery, pendingSnapshot, storage.identity.nodeId);
-    // If no key range has been applied yet, the meta group's data may still be entirely in its log.
+    // The store knows a group's key range only after it has applied some of the group's data. Until then, the meta
+    // group is assumed to have its initial range, which is all keys.
     const appliedRange = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
+    // A snapshot that awaits installation has the newer key range. The range's size, `bytes`, is not needed here.
     const keyRange =
       log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : appliedRange;
     // Skip a group that holds only cluster metadata.

@@ -53,6 +53,7 @@ export interface SurvivorPeer {
 
 const PROBE_TIMEOUT_MS = 1_000;
 
+/** @param metaGroupState - The meta group's Raft state, as it was loaded when the directory was opened. */
 export async function inspectSurvivor(
   storage: Storage,
   metaGroupRecovery: GroupRecovery,
@@ -63,8 +64,10 @@ export async function inspectSurvivor(
   const { identity, stateMachine } = storage;
   const id = identity.nodeId;
   const ownMember = conf.members.get(id);
-  // A different directory id (`directoryId`) means that another data directory has taken over this node id.
-  const isRemoved = ownMember === undefined || (ownMember.directoryId !== null && ownMember.directoryId !== identity.directoryId);
+  // Each data directory has a random id. If the configuration lists a different one, another directory has taken over
+  // this node id. Null means that no id was recorded.
+  const isRemoved =
+    ownMember === undefined || (ownMember.directoryId !== null && ownMember.directoryId !== identity.directoryId);
   const role = isRemoved ? 'removed' : roleOf(ownMember);
   const peers = await Promise.all(
     [...conf.members]
@@ -87,6 +90,7 @@ export async function inspectSurvivor(
 }
 
 function roleOf({ role }: Member): NodeInfo['role'] {
+  // `role` is a bit set, because a member can be in both halves of a joint configuration.
   if ((role & ROLE.voter) !== 0) return 'voter';
   return role === ROLE.learner ? 'learner' : 'leaving';
 }

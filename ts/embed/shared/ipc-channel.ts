@@ -24,7 +24,10 @@ export type IpcMessage =
    * supports.
    */
   | { readonly kind: 'status'; readonly status: OwnerStatus; readonly versions: readonly [min: number, max: number] }
-  /** The owner's last message: the node has failed or rejected this client, and the client must not take over. */
+  /**
+   * The owner's last message: the node has failed, or has rejected this client. The client must then not try to become
+   * the owner itself.
+   */
   | { readonly kind: 'failed'; readonly error: SerializedError }
   /** Sent to the owner, which responds with the metrics or with an error. */
   | { readonly kind: 'getMetrics' }
@@ -72,7 +75,10 @@ export class IpcChannel {
     });
   }
 
-  /** Sends a copy of `message`. Messages of the same tick are combined into one write. */
+  /**
+   * Sends a copy of `message`. Messages that are sent before the next `process.nextTick` callback are combined into one
+   * write.
+   */
   send(message: Uint8Array): void {
     const socket = this.#socket;
     if (!socket.writable) return;
@@ -106,6 +112,7 @@ export class IpcChannel {
       if (remaining.length < this.#neededBytes) break;
       const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
       remaining = remaining.subarray(this.#neededBytes);
+      // The spread below turns any JSON value, even null, into an object.
       if (message[0] === CONTROL_MESSAGE_TAG)
         this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
       else this.#events.onFrame(message);

@@ -12,6 +12,7 @@ export class IpcClient implements FrameService {
   readonly channel: IpcChannel;
   /** Resolves when the connection closes, with true if the owner had sent a control message. */
   readonly closed: Promise<boolean>;
+  /** Receives all responses. The Store's transport is the only sender of requests. */
   #requester: FrameRequester | undefined;
 
   constructor(socket: Socket, onMessage: (message: IpcMessage, source: IpcClient) => void) {

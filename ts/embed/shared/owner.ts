@@ -26,6 +26,7 @@ export class DirectoryOwner {
   readonly node: KvNode;
   readonly #onMessage: (controlMessage: IpcMessage) => void;
   readonly #connections = new Set<IpcConnection>();
+  /** The latest broadcast: a status, or the node's failure. A new client receives it first. */
   #lastMessage: IpcMessage;
   #term: number;
   #stopListening: (() => Promise<void>) | undefined;
@@ -46,6 +47,7 @@ export class DirectoryOwner {
       this.#broadcast({ kind: 'failed', error: serializeError(error) });
     });
     node.service.onLeaderReachability(broadcastStatus);
+    // The cluster has *formed* once it has bootstrapped and has a cluster id.
     node.service.whenFormed(broadcastStatus);
   }
 
@@ -99,6 +101,7 @@ export class DirectoryOwner {
 
 /** The owner's side of the connection to one IPC client. */
 class IpcConnection implements Requester {
+  /** While false, requests are ignored and nothing is sent. */
   alive = true;
   readonly channel: IpcChannel;
   readonly #socket: Socket;
@@ -120,6 +123,7 @@ class IpcConnection implements Requester {
       socket.resume();
       if (this.alive) node.service.resumeReads();
     });
+    // IPC clients have no credentials and no remote address. The socket file's permissions restrict who can connect.
     const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
       this.sendControl({ kind: 'failed', error: serializeError(caller) });
@@ -127,6 +131,7 @@ class IpcConnection implements Requester {
     } else this.#caller = caller;
   }
 
+  /** Tells the node whether it may produce more responses for this client. */
   get sendCapacity(): SendCapacity {
     return this.#socket.writableLength < PAUSE_BYTES ? 'any' : 'none';
   }
@@ -156,6 +161,8 @@ class IpcConnection implements Requester {
 
   #onControlMessage(controlMessage: IpcMessage): void {
     if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
+    // `authorize` takes a function from a request to the permissions that it requires. `OBSERVE` allows reading
+    // metrics.
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
     if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
     else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });

@@ -5,8 +5,9 @@
 // SAFETY: another process can take over the directory.
 // Claim:   no write is lost or applied twice, and watches and locks continue.
 // Why:     for the node, a takeover is a restart. For each Store it is a reconnect, after which unanswered requests are
-//          resent in their session. Sessions, the change log and locks are all in the Raft log. Ownership is decided by
-//          the directory lock, never by a timeout.
+//          resent in their client session, which deduplicates them. Sessions, the history that watches read, and the
+//          application's locks are all in the Raft log. Ownership is decided by the directory's file lock, never by a
+//          timeout.
 // Assumes: the directory still contains the same store. So a new owner never creates one, and a changed cluster id
 //          fails the Store.
 // Tested:  test/embed/shared.test.ts, test/embed/shared-processes.test.ts
@@ -34,12 +35,12 @@ import { startWarmUp } from './warm-up.js';
 
 /**
  * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
- * flushed.
+ * flushed. `flushLogBytes` is the amount of log after which RocksDB is flushed.
  */
 export const SHARED_STORAGE_DEFAULTS = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
 /**
- * A smaller default for the same reason: entries that are not yet applied to RocksDB must be reapplied after a takeover
- * too.
+ * A smaller default for fast takeovers: it limits the committed entries that are not yet written to RocksDB, which a
+ * new owner must also reapply.
  */
 export const SHARED_LIMIT_DEFAULTS = { applyLagBytesMax: 256 * KiB };
 
@@ -53,6 +54,9 @@ const PORT_RELEASE_MS = 1_000;
 const clock = systemClock({ keepAlive: false });
 
 export class SharedDirectory implements NodeHandle {
+  /**
+   * Starts without a service. It is attached to the local node or to the IPC client once the owner's status is known.
+   */
   readonly transport = new LocalTransport(undefined);
   readonly events = new EventEmitter<NodeHandleEvents>();
   /** The owner's latest status. `nodeId` is 0 until the first one arrives. */
@@ -73,11 +77,13 @@ export class SharedDirectory implements NodeHandle {
   readonly #waiters = new Set<() => void>();
   #owner: DirectoryOwner | undefined;
   #ipcClient: IpcClient | undefined;
+  /** True while the transport is attached to an owner, which may be this process. */
   #isConnected = false;
   /** The error of the latest attempt to take the lock, if another process held it. */
   #lockError: EraftError | undefined;
   /** The pending metrics request to the owner. Concurrent callers share it. */
   #metricsRequest: { result?: MetricsSnapshot | EraftError } | undefined;
+  /** Set once the store has closed or failed. */
   #endReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
@@ -141,7 +147,7 @@ export class SharedDirectory implements NodeHandle {
    */
   async #waitUntilOpen(timeoutMs: number): Promise<void> {
     if (await this.#waitFor(() => this.#isConnected, timeoutMs)) return;
-    await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, undefined);
+    await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, /* no timeout */ undefined);
     if (this.#isConnected) return;
     const reason = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
     throw new EraftError('ERAFT_DATA_LOCKED', `${this.#lockError?.message.split('\n')[0]}. ${reason}`, {
@@ -174,6 +180,7 @@ export class SharedDirectory implements NodeHandle {
 
   /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
   async #tryBecomeOwner(elapsedMs: number): Promise<boolean> {
+    // A known node id means that an earlier owner has sent its status.
     const isTakeover = this.state.nodeId !== 0;
     const { dir, mustExist, logger } = this.#options;
     this.#lockError = undefined;

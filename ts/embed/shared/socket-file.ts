@@ -34,10 +34,10 @@ export async function listenOnSocketFile(
   onSocket: (socket: Socket) => void,
 ): Promise<() => Promise<void>> {
   const socketDir = join(dir, SOCKET_DIR);
-  // If an existing file cannot be deleted, the next `listen` reports that.
+  // Errors are ignored. If an existing file cannot be deleted, the next `listen` fails and reports that.
   const removeSocket = () => unlink(join(socketDir, SOCKET_FILE)).catch(() => undefined);
   const server = createServer(onSocket).unref();
-  server.on('error', () => undefined); // a client that was not accepted retries
+  server.on('error', () => undefined); // If accepting a client fails, that client retries.
   try {
     await mkdir(socketDir, { recursive: true, mode: 0o700 });
     await Promise.all([chmod(socketDir, 0o700), removeSocket()]);

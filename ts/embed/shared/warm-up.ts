@@ -26,8 +26,8 @@ export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean)
 }
 
 /**
- * Runs one warm-up. It writes no files, but RocksDB still creates an empty directory, which is placed next to the
- * socket.
+ * Runs one warm-up. Its node keeps all files in memory, but RocksDB still creates an empty directory on disk. That is
+ * placed in `SOCKET_DIR`, the subdirectory that holds the socket for the other processes.
  */
 export async function warmUp(dir: string): Promise<void> {
   const memoryStorageId = randomUUID();
