@@ -11,6 +11,7 @@ const BATCH_OVERHEAD_BYTES = 64;
 const RETRY_MS = 20;
 
 export interface ApplierListener {
+  /** Called after a batch was applied, with one result per command. */
   onResults(batch: Batch, results: readonly unknown[]): void;
   /** Called when the state is valid and may have advanced. */
   onProgress(): void;
@@ -37,10 +38,12 @@ export class Applier {
   readonly #journalStore: JournalStore;
   readonly #clock: Clock;
   readonly #listener: ApplierListener;
-  #applied: JournalPosition = NO_SNAPSHOT;
+  /** The position of the last applied batch, and the total size of the batches up to it. */
+  #applied: JournalPosition = { position: 0, journalBytes: 0 };
   #isStateValid = false;
   #isStopped = false;
   #isRunning = false;
+  /** True if the local store may have batches that `#run` has not seen yet. */
   #needsPoll = false;
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
   #activeSnapshot: Promise<unknown> | null = null;
@@ -106,6 +109,7 @@ export class Applier {
       while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
       for (const { position, batch } of page) {
         if (this.#isStopped) return;
+        // A gap means that the next batch was deleted after a snapshot. Make `#run` restore that snapshot.
         if (position !== this.#applied.position + 1) {
           this.#isStateValid = false;
           this.#needsPoll = true;
@@ -130,8 +134,9 @@ export class Applier {
 
   async #restore(): Promise<void> {
     await this.#activeSnapshot;
+    // A 'stale' read uses this node's copy, and so needs no quorum.
     const head = await this.#journalStore.readHead('stale');
-    if (head.id !== 0) await this.#loadSnapshot(head);
+    if (head.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(head);
     this.#applied = { position: head.position, journalBytes: head.journalBytes };
     this.#isStateValid = true;
     this.#listener.onProgress();

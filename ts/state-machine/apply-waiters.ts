@@ -19,6 +19,7 @@ class Waiter extends Call {
     this.#onWithdraw = onWithdraw;
   }
 
+  /** Called when the wait times out or is cancelled. Unregisters the waiter, and returns the outcome for its error. */
   withdraw(): Outcome | undefined {
     return this.#onWithdraw();
   }
@@ -36,13 +37,16 @@ class Waiter extends Call {
  */
 export class ApplyWaiters {
   readonly #hasApplied: (position: number) => boolean;
+  /** Enforces the waiters' deadlines and abort signals. */
   readonly #pending: PendingCalls;
   #waiters = new Map<Waiter, { readonly position: number; readonly resume: () => void }>();
+  /** Set by `rejectAll`. Creates the error for later calls. */
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
 
   /** @param clock - A clock whose timers keep the process alive. */
   constructor(clock: Clock, hasApplied: (position: number) => boolean) {
     this.#hasApplied = hasApplied;
+    // `PendingCalls` can defer its timer upkeep to the end of an event-loop turn. Here it runs immediately.
     this.#pending = new PendingCalls(clock, () => this.#pending.endTurn());
   }
 
@@ -66,6 +70,7 @@ export class ApplyWaiters {
     for (const [waiter, { position, resume }] of this.#waiters) {
       if (!this.#hasApplied(position)) continue;
       this.#waiters.delete(waiter);
+      // Stop tracking the deadline. `resume` then resolves the promise.
       this.#pending.settle(waiter);
       try {
         resume();

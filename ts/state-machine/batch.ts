@@ -14,6 +14,7 @@ import { LIMITS } from '../base/limits.js';
 
 const HEADER_BYTES = 16;
 const LENGTH_BYTES = 4;
+const LITTLE_ENDIAN = true;
 export const COMMAND_BYTES_MAX = LIMITS.valueBytesMax - HEADER_BYTES - LENGTH_BYTES;
 
 export interface Batch {
@@ -31,6 +32,7 @@ export class BatchWriter {
     return this.#end + LENGTH_BYTES + commandBytes <= this.#buffer.length;
   }
 
+  /** Appends a command, which must fit. `commandBytes` is its encoded size. */
   add(command: Bytes, commandBytes: number): void {
     const offset = this.#buffer.writeUInt32LE(commandBytes, this.#end);
     if (typeof command === 'string') this.#buffer.write(command, offset);
@@ -54,12 +56,12 @@ export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
   const commands: Uint8Array[] = [];
   let offset = HEADER_BYTES;
   while (offset + LENGTH_BYTES <= length) {
-    const commandBytes = view.getUint32(offset, true);
+    const commandBytes = view.getUint32(offset, LITTLE_ENDIAN);
     if (offset + LENGTH_BYTES + commandBytes > length) break;
     commands.push(new Uint8Array(buffer, byteOffset + offset + LENGTH_BYTES, commandBytes));
     offset += LENGTH_BYTES + commandBytes;
   }
   if (offset !== length)
     throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
-  return { proposerId: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
+  return { proposerId: view.getFloat64(0, LITTLE_ENDIAN), sequence: view.getFloat64(8, LITTLE_ENDIAN), commands };
 }

@@ -4,9 +4,10 @@
 // ```text
 // j               the journal's last position
 // j <position>    one batch (batch.ts)
-// h               the current snapshot's metadata (SnapshotHead), as JSON
+// h               the current snapshot's metadata (JournalSnapshot), as JSON
 // c <id> <n>      chunk n of snapshot <id> (snapshot-framing.ts)
-// w               a fencing key: its revision is the id of the only snapshot that may be written
+// w               a fencing key: its revision (a number that grows with each write) is the id of the only snapshot
+//                 that may be written
 // ```
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
@@ -21,12 +22,13 @@ export interface JournalPosition {
   readonly journalBytes: number;
 }
 
-/** The metadata of a complete snapshot. */
+/** The metadata of a complete snapshot, including the point in the journal at which it was taken. */
 export interface SnapshotHead extends JournalPosition {
   readonly id: number;
   readonly bytes: number;
 }
 
+/** Stands in for a snapshot before the first one is taken. Real snapshots never have id 0. */
 export const NO_SNAPSHOT: SnapshotHead = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
 
 /** Options for internal calls, which must not depend on the application's timeout setting. */
@@ -41,6 +43,7 @@ export class JournalStore extends KeyValueClient {
 
   /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */
   async add(batch: Uint8Array, options: CallOptions): Promise<number> {
+    // `journal` atomically increments the counter at 'j', stores the batch under the new count, and returns that count.
     return (await this.journal('j', batch, options)).value;
   }
 
@@ -68,8 +71,8 @@ export class JournalStore extends KeyValueClient {
    */
   async *chunks({ id, bytes }: SnapshotHead): AsyncGenerator<Uint8Array> {
     let [count, bytesRead] = [0, 0];
-    // The scan's read snapshot expires if the consumer is slow. Chunks are immutable, so resume with a new scan for as
-    // long as each scan makes progress.
+    // A scan reads from a pinned RocksDB view (`snapshot: true`), which expires with ERAFT_SNAPSHOT_LOST if the
+    // consumer is slow. Chunks are immutable, so resume with a new scan for as long as each scan makes progress.
     for (let first = -1; first < count && bytesRead < bytes; ) {
       first = count;
       try {
@@ -108,6 +111,7 @@ export class JournalStore extends KeyValueClient {
   }
 
   dropBatchesUpTo({ position, journalBytes }: JournalPosition): Promise<void> {
+    // The last argument estimates the average size of a batch.
     return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position + 1), journalBytes / (position + 1));
   }
 

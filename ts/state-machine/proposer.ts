@@ -20,9 +20,9 @@ interface PendingBatch {
 }
 
 /**
- * Collects the commands of one turn (iteration of the event loop) into a batch, appends it to the replicated journal,
- * and resolves the commands' promises when the local state machine has applied it. The client session of `JournalStore`
- * provides ordering, retries and deduplication, as for any other write.
+ * Collects the commands of one turn (iteration of the event loop) into a batch, and appends it to the *journal*, the
+ * replicated sequence of batches. Resolves the commands' promises when the local state machine has applied the batch.
+ * `JournalStore` is an ordinary key-value client, so it orders, retries and deduplicates these writes.
  */
 export class Proposer {
   readonly #journalStore: JournalStore;
@@ -30,14 +30,19 @@ export class Proposer {
   readonly #proposerId: number;
   readonly #turn: Turn;
   readonly #writer = new BatchWriter();
-  /** The batches that await their results, by sequence. */
+  /** The batches that await their results, by this proposer's sequence number. */
   readonly #sent = new NumberMap<PendingBatch>();
   readonly #onSent: (settled: Promise<void>) => void;
+  /** The batch that is still collecting commands. */
   #openBatch: PendingBatch | null = null;
   #sequence = 0;
   #pendingCount = 0;
 
-  /** @param proposerId - Must be unique across all nodes and restarts. */
+  /**
+   * @param proposerId - Must be unique across all nodes and restarts.
+   * @param onSent - Called for each batch that is sent, with a promise that resolves when its callers have their
+   *   results or errors.
+   */
   constructor(
     journalStore: JournalStore,
     waiters: ApplyWaiters,
@@ -97,6 +102,7 @@ export class Proposer {
         signal,
       });
       await this.#waiters.whenApplied(position, { deadline, signal, outcome: 'unknown' }, () => undefined);
+      // Normally `onResults` has removed the batch by now. If it has not, a restored snapshot skipped the batch.
       if (!this.#sent.has(sequence)) return;
       const reason = 'this node lagged so far that it caught up from a snapshot';
       throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `the command was applied, but its result is lost: ${reason}`);

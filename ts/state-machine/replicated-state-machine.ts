@@ -28,8 +28,8 @@ export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown
    */
   readonly stateMachine: StateMachine<Result, Query, QueryResult>;
   /**
-   * The number of command bytes after which a snapshot is taken automatically. If the previous snapshot was larger, its
-   * size is used instead. At least 1. Default: 16 MiB.
+   * A snapshot is taken automatically once this many bytes of commands have been applied since the last one. If the
+   * last snapshot's size exceeds this value, that size is the threshold instead. At least 1. Default: 16 MiB.
    */
   readonly snapshotAfterBytes?: number | undefined;
 }
@@ -49,7 +49,9 @@ export interface ReplicatedStateMachineEvents extends Pick<StoreEvents, 'leader'
 export type ClusterMembership = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
 
 const SNAPSHOT_AFTER_BYTES = 16 * MiB;
+/** The size of the values in which a snapshot is stored. */
 const CHUNK_BYTES = 256 * KiB;
+/** The largest range that `randomInt` supports. */
 const RANDOM_RANGE = 2 ** 48 - 1;
 /** The state machines that were already opened. Reopening one would apply its commands a second time. */
 const openedMachines = new WeakSet<StateMachine>();
@@ -79,6 +81,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    */
   readonly cluster: ClusterMembership;
   readonly #node: KvNode;
+  /** Does the actual work. It stores commands and snapshots in `#node` through a key-value client, `journalStore`. */
   readonly #runtime: StateMachineRuntime;
   readonly #timeoutMs: number;
   readonly #events = new EventEmitter();
@@ -135,7 +138,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     validateNodeOptions('ReplicatedStateMachine.open', options, ['stateMachine', 'snapshotAfterBytes']);
     const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
     assertStateMachine(stateMachine);
-    if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
+    if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', /* min */ 1);
     const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine))
       throw new TypeError('this stateMachine instance was already opened. Create a new instance');
@@ -147,8 +150,8 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     });
     const instance = new ReplicatedStateMachine<Result, Query, QueryResult>(node, options, timeoutMs);
     const { rebuilt } = instance.#runtime;
-    // Do not wait for the rebuild before the cluster has formed. There is nothing to rebuild yet, and the caller may
-    // open the other nodes only after this call returns.
+    // Do not wait for the rebuild while the cluster has not bootstrapped, and so has no id. There is nothing to rebuild
+    // yet, and the caller may open the other nodes only after this call returns.
     const isAwaitingPeers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
     try {
       if (isAwaitingPeers)
@@ -203,6 +206,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * await counter.ready({ timeoutMs: 10_000 });
    */
   ready(options?: CallOptions): Promise<void> {
+    // An empty linearizable read waits for exactly this condition.
     return this.#runtime.read(() => undefined, {
       signal: options?.signal,
       timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX,
@@ -228,7 +232,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * const sum = await counter.propose('5');
    */
   propose(command: Bytes, options?: CallOptions): Promise<Result> {
-    return traced('ReplicatedStateMachine', 'propose', undefined, () =>
+    return traced('ReplicatedStateMachine', 'propose', /* key */ undefined, () =>
       this.#runtime.propose(command, options),
     ) as Promise<Result>;
   }
@@ -249,7 +253,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * const possiblyOld = await counter.query('sum', { consistency: 'stale' });
    */
   query(query: Query, options?: QueryOptions): Promise<QueryResult> {
-    return traced('ReplicatedStateMachine', 'query', undefined, () =>
+    return traced('ReplicatedStateMachine', 'query', /* key */ undefined, () =>
       this.#runtime.query(query, options),
     ) as Promise<QueryResult>;
   }
@@ -331,7 +335,10 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   }
 }
 
-/** Exposes only the membership methods. Shard operations are excluded because every node needs every command. */
+/**
+ * Exposes only the membership methods. Shard operations are excluded: the data must stay in a single shard (Raft
+ * group), because every node needs every command.
+ */
 function membershipOf(cluster: Cluster): ClusterMembership {
   return {
     nodes: (options) => cluster.nodes(options),

@@ -50,8 +50,12 @@ export class StateMachineRuntime {
   readonly #snapshotter: Snapshotter;
   /** The batches and queries that have not settled yet. */
   readonly #calls = new PendingCalls();
+  /** Settles `rebuilt`. */
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
-  /** Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted. */
+  /**
+   * Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted.
+   * `outcome` says whether a proposal may have taken effect, and is undefined for other calls.
+   */
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
@@ -77,11 +81,12 @@ export class StateMachineRuntime {
       this.journalStore,
       this.#waiters,
       clock,
-      random(),
+      /* proposerId */ random(),
       (settled) => void this.#calls.track(settled),
     );
     this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
     node.events.on('failed', (error) => this.#fail(error));
+    // Make the store apply committed entries without delay, and wake the applier each time that it has.
     node.applyEagerly(() => this.#applier.wake());
     this.#applier.wake();
   }
@@ -126,6 +131,7 @@ export class StateMachineRuntime {
     });
     this.#applier.stop();
     this.#waiters.rejectAll(this.#createRejection);
+    // The wait is over, so reject the store's remaining calls at once.
     await this.journalStore.close({ timeoutMs: 1 });
   }
 
@@ -145,6 +151,7 @@ export class StateMachineRuntime {
     const [timeoutMs, signal] = [validateTimeout(options?.timeoutMs, this.#options.timeoutMs), validateSignal(options)];
     const deadline = this.#options.clock.now() + timeoutMs;
     const isStale = resolveReadMode(options).consistency === CONSISTENCY.stale;
+    // A stale read waits for position 0, that is, only until the state is valid.
     const position = isStale ? 0 : await this.journalStore.lastPosition({ timeoutMs, signal });
     return await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, readState);
   }
@@ -156,6 +163,7 @@ export class StateMachineRuntime {
   #fail(error: unknown): void {
     if (this.#hasFailed) return;
     this.#hasFailed = true;
+    // Avoid nesting one ERAFT_FAILED error in another.
     const cause = EraftError.is(error) && error.code === 'ERAFT_FAILED' ? error.cause : error;
     this.#createRejection = (outcome) => new EraftError('ERAFT_FAILED', errorMessage(error), { cause, outcome });
     this.#applier.stop();

@@ -1,5 +1,6 @@
-// A snapshot is stored in the replicated key-value store as *chunks*, and a *head* record that names the current
-// snapshot. It replaces a prefix of the *journal*, the numbered sequence of command batches. See journal-store.ts.
+// A snapshot is stored in the replicated key-value store as *chunks*. One more key holds the metadata of the *current*
+// snapshot. A snapshot replaces a prefix of the *journal*, the sequence of command batches; a batch's *position* is its
+// number in that sequence. See journal-store.ts.
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -7,11 +8,11 @@ import type { Applier } from './applier.js';
 import { type JournalStore, NO_SNAPSHOT, type SnapshotHead } from './journal-store.js';
 import { packChunks } from './snapshot-framing.js';
 
-/** The limit on concurrent chunk writes, which bounds how long proposals queue after them. */
+/** The limit on concurrent chunk writes. Proposals share their queue, so this bounds how long a proposal waits. */
 export const CHUNKS_IN_FLIGHT_MAX = 4;
 /**
- * The limit on chunks that were read from the state machine but are not yet written. A state that fits within it blocks
- * `apply` only while it is being copied.
+ * The limit on chunks that were read from the state machine but are not yet written. If the whole state fits in this
+ * many chunks, `apply` is blocked only while the state is copied, and not while it is replicated.
  */
 const CHUNKS_BUFFERED_MAX = 256;
 const RETRY_MS = 2_000;
@@ -25,14 +26,13 @@ export interface SnapshotOptions {
 }
 
 // SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
-// Claim:   at every log index, the head refers to a complete snapshot, and all later batches exist.
-// Why:     a head is written only after all its chunks, and only if no newer snapshot was started. Head ids therefore
-//          increase, and the head that is read after starting a snapshot is the one that the snapshot replaces. A
-//          snapshot that is not ahead of that head is abandoned, so positions increase too. Only two things are
-//          deleted:
-//          chunks that no future head can refer to, and batches up to the previous head. Both deletions are safe
-//          however late they are applied.
-// Assumes: `JournalStore.putHead` is a conditional write.
+// Claim:   at every log index, the current snapshot is complete, and all batches after it exist.
+// Why:     a snapshot becomes current only after all its chunks are written, and only if no newer one was started. So
+//          the current id only increases, and the snapshot that is current just after a new one starts is the one that
+//          it will replace. A snapshot that is not ahead of that predecessor is abandoned, so the current position
+//          only increases too. Only two things are deleted: chunks of snapshots that can never be current again, and
+//          batches that the predecessor includes. Both deletions are safe however late they are applied.
+// Assumes: `JournalStore.setCurrentSnapshot` is a conditional write.
 // Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
 /**
  * Writes snapshots of the application's state machine to the replicated store, and deletes the data that they
@@ -42,7 +42,9 @@ export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: Applier;
   readonly #options: SnapshotOptions;
-  /** The head as it was last read or written. Another node may have written a newer one since. */
+  /**
+   * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
+   */
   #head: SnapshotHead = NO_SNAPSHOT;
   #inProgress: Promise<void> | null = null;
   #retryAt = Number.NEGATIVE_INFINITY;
@@ -91,11 +93,12 @@ export class Snapshotter {
     this.#head = await journalStore.readHead('linearizable');
     if (!isNeeded()) return;
     const id = await journalStore.beginSnapshot();
+    // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
     const previous = await journalStore.readHead('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
-    // Even position 0 counts as not applied while the state is being restored.
+    // `hasApplied(0)` is false only while the state is being restored, or after the applier has stopped.
     if (!applier.hasApplied(0))
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
@@ -142,9 +145,11 @@ export class Snapshotter {
     let failedWrite: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
     for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
+      // Awaiting a failed write throws its error.
       if (failedWrite !== undefined) await failedWrite;
       const chunkIndex = count++;
       bytes += chunk.length;
+      // Start each write when the one that is `CHUNKS_IN_FLIGHT_MAX` places earlier has finished.
       const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() =>
         this.#journalStore.putChunk(id, chunkIndex, chunk),
       );
