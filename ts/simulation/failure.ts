@@ -1,5 +1,5 @@
 /**
- * The check that a simulation failed.
+ * Identifies which check failed in a simulation.
  *
  * These indicate a bug in your state machine:
  * - `threw`: `apply` threw, or did not return one result per command.

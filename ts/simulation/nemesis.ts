@@ -40,6 +40,7 @@ export class Nemesis {
       trace.recordEvent(`${fault}, at node ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
       const healed = this.#injectors[fault](victim);
+      // Fails the run at once if the injector rejects.
       this.#world.spawn(healed);
       faults.push(healed);
     }
@@ -104,6 +105,8 @@ export class Nemesis {
       await this.#sleepForFaultDuration();
       victim.isStalled = false;
     },
+    // Transfers leadership to the victim. `journalStore` is the key-value store in which the runtime keeps its
+    // commands.
     lead: async ({ id, process }) => {
       await Promise.race([
         process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError),

@@ -4,13 +4,20 @@ import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
 import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
 import type { Prng } from './prng.js';
 
+// The mean extra delays of a reordered frame, a duplicate, and an occasional very late duplicate.
+const REORDER_DELAY_MS = 20;
+const DUPLICATE_MS = 10;
 const LATE_DUPLICATE_MS = 2_000;
 const LOST: DeliveryPlan = { delays: [], inOrder: true };
 
 export interface BitFlip {
   readonly byte: number;
+  /** A mask with one bit set. */
   readonly bit: number;
-  /** True if the frame checksum does not cover the bit, so that only the checksum of its record or chunk detects it. */
+  /**
+   * True if the frame checksum does not cover the bit. Only the checksum of the log entry or snapshot chunk detects the
+   * flip.
+   */
   readonly isInSelfChecksummedTail: boolean;
 }
 
@@ -52,6 +59,7 @@ export class NetworkFaults {
     if (frames === 0) return null;
     this.#pendingBitFlips.set(link, frames - 1);
     const prng = this.#prng;
+    // The u32 at offset 4 of the prefix is the length of the head.
     const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
     const boundaries = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
     // Choose among prefix, head and tail first, because a long tail would otherwise receive almost all flips.
@@ -60,6 +68,7 @@ export class NetworkFaults {
     return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && hasOwnChecksum(frame) };
   }
 
+  /** Ends all faults. */
   clear(): void {
     this.isLossy = false;
     this.#pendingBitFlips.clear();
@@ -74,9 +83,13 @@ export class NetworkFaults {
     if (this.#clogged.size > 0) delay += this.#clogged.get(`${from}>${to}`) ?? 0;
     if (!this.isLossy || !isRaftFrame(frame)) return { delays: [delay], inOrder: true };
     if (loss > 0 && prng.chance(loss)) return LOST;
-    if (reordering > 0 && prng.chance(reordering)) return { delays: [delay + prng.exponential(20)], inOrder: false };
+    if (reordering > 0 && prng.chance(reordering))
+      return { delays: [delay + prng.exponential(REORDER_DELAY_MS)], inOrder: false };
     if (duplication > 0 && prng.chance(duplication))
-      return { delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_MS : 10)], inOrder: false };
+      return {
+        delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_MS : DUPLICATE_MS)],
+        inOrder: false,
+      };
     return { delays: [delay], inOrder: true };
   }
 }

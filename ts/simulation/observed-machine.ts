@@ -10,11 +10,13 @@ const SNAPSHOT_DELAY_MS_MAX = 40;
 
 /**
  * Wraps the application's state machine on one simulated node, so that the oracle checks every call against a reference
- * instance. `apply` returns the commands' ids instead of their results. The first piece of each snapshot is the number
- * of commands that it includes.
+ * instance. `apply` returns the ids that the workload gave the commands, so that each caller can check that it got its
+ * own result. A snapshot is a stream of byte pieces; the wrapper prepends one with the number of applied commands.
  */
 export class ObservedMachine implements StateMachine {
+  /** The application's instance, with the oracle's bookkeeping for it. */
   readonly tracked: TrackedMachine;
+  /** True if commands may be applied while a snapshot is being written. */
   readonly concurrentSnapshot: boolean;
   readonly #world: World;
   readonly #oracle: Oracle;
@@ -41,7 +43,7 @@ export class ObservedMachine implements StateMachine {
     try {
       return this.#delayedPieces(this.tracked.appliedCount, snapshotChecked(this.tracked.machine));
     } catch (cause) {
-      this.#oracle.failWithException('snapshot', 'snapshot', cause);
+      this.#oracle.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
   }
 
@@ -65,7 +67,7 @@ export class ObservedMachine implements StateMachine {
         yield piece;
       }
     } catch (cause) {
-      this.#oracle.failWithException('snapshot', 'snapshot', cause);
+      this.#oracle.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
   }
 

@@ -45,8 +45,8 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
    */
   query?(random: SeededRandom): Parameters<M['query']>[0];
   /**
-   * Checks the state after every batch and every restore. It must be synchronous, and must throw or return false if the
-   * state is invalid.
+   * Checks the state after every batch of applied commands and after every restore. It must be synchronous, and must
+   * throw or return false if the state is invalid.
    */
   invariant?(machine: M): unknown;
   /**
@@ -63,8 +63,8 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
   /** The faults to inject. Default: all {@link FAULTS}. */
   readonly faults?: readonly Fault[] | undefined;
   /**
-   * The maximum size of a command in bytes, up to 1,048,552. Log segments are made as small as this allows, so that the
-   * log is compacted often. Default: 1,024.
+   * The maximum size of a command in bytes, up to 1,048,552. A smaller value makes the simulator use smaller log files,
+   * so that the log is compacted more often. Default: 1,024.
    */
   readonly commandBytesMax?: number | undefined;
   /** Receives one line for each fault, node start and restore, prefixed with the virtual time. */
@@ -118,6 +118,7 @@ export function resolveSettings(options: SimulationOptions): Settings {
   } = options;
   const values = { seed, nodes, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'query', 'invariant', 'state', 'log', ...Object.keys(values)];
+  // The section name '' stands for the top level of the options.
   assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(nodes, 'nodes', 1, 7);

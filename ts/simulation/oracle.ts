@@ -34,8 +34,9 @@ interface BatchOutcome {
 export class Oracle {
   readonly #world: World;
   readonly #reference: TrackedMachine;
-  /** This map and `#states` are keyed by the number of commands applied so far. */
+  /** Keyed by the number of commands applied before the batch. */
   readonly #batchOutcomes = new Map<number, BatchOutcome>();
+  /** The reference's formatted state, keyed by the number of applied commands. */
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
@@ -74,6 +75,7 @@ export class Oracle {
   apply(tracked: TrackedMachine, batch: readonly Uint8Array[]): number[] {
     const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
     const commands = batch.map((command) => command.subarray(COMMAND_ID_BYTES));
+    // This replica is the first to apply the batch.
     if (tracked.appliedCount === this.appliedCount) {
       for (const id of ids) this.recordOutcome(id, 'applied');
       this.#batchOutcomes.set(tracked.appliedCount, {
@@ -120,6 +122,8 @@ export class Oracle {
 
   checkQuery(tracked: TrackedMachine, query: unknown): void {
     const actual = formatQueryResult(tracked, query);
+    // The reference can answer only for the latest state. On a lagging replica, the query still ran, to expose side
+    // effects.
     if (tracked.appliedCount !== this.appliedCount) return;
     const expected = formatQueryResult(this.#reference, query);
     if (actual !== expected) this.#failMismatch(tracked, `result for query ${formatValue(query)}`, actual, expected);
@@ -141,6 +145,7 @@ export class Oracle {
       await this.#compare(tracked, this.#reference);
     }
     const restoreTarget = this.createMachine('a machine');
+    // Restore the full state and then the initial state into the same instance, which must forget the former.
     for (const source of [this.#reference, this.createMachine('a new machine')]) {
       const pieces = streamOf(await this.#snapshotPieces(source));
       await this.restore(restoreTarget, pieces).catch((cause: unknown) =>
@@ -151,6 +156,7 @@ export class Oracle {
     }
   }
 
+  /** Fails the run because the application's method `methodName` threw. */
   failWithException(check: SimulationCheck, call: string, cause: unknown): never {
     this.#world.fail(check, `${call} threw: ${errorMessage(cause)}`, cause);
   }
@@ -172,7 +178,7 @@ export class Oracle {
     try {
       for await (const piece of snapshotChecked(machine)) pieces.push(copyBytes(piece));
     } catch (cause) {
-      this.failWithException('snapshot', 'snapshot', cause);
+      this.failWithException(/* check */ 'snapshot', /* methodName */ 'snapshot', cause);
     }
     return pieces;
   }
@@ -236,6 +242,6 @@ async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Arr
  */
 function copyWithPadding(name: string, command: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));
-  bytes.set(command, 7);
+  bytes.set(command, 7); // an arbitrary, unaligned offset
   return bytes.subarray(7, 7 + command.length);
 }

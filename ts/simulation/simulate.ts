@@ -1,9 +1,10 @@
 // The entry point of ts/simulation, which tests an application's state machine in a cluster that runs in one process
 // and in virtual time.
 //
-// simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects faults, and
-// oracle.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
-// time, PRNG, network faults, storage driver and trace. This module may import ts/state-machine and the layers below it.
+// simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects
+// faults, and oracle.ts checks the results. The simulator that tests eraft itself is separate (test/simulation), but
+// shares this module's virtual time, PRNG, network faults, storage driver and trace. This module may import
+// ts/state-machine and the layers below it.
 import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
@@ -47,6 +48,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     return node;
   };
   const nemesis = new Nemesis(world, nodes, addNode);
+  // An empty linearizable read makes each node apply everything that is committed.
   const catchUp = async (): Promise<void> => {
     for (const node of nodes) await nemesis.retryUntilSuccess((runtime) => runtime.read(() => undefined), [node]);
   };
@@ -64,6 +66,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
       await world.sleep(TIMEOUT_MS);
       await catchUp();
     }
+    // Virtual time stops during the final check, because the application's snapshot code may be asynchronous.
     await world.runInRealTime(() =>
       oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.trackedMachine ?? [])),
     );
@@ -74,6 +77,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
   try {
     await world.run(scenario());
   } finally {
+    // `destroy` queues tasks that need real time, and `runUntilIdle` runs them.
     await Promise.all([...[...nodes].map((node) => node.destroy()), world.settle()]);
   }
   return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...world.counts, faults: nemesis.counts };

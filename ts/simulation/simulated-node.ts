@@ -14,7 +14,10 @@ import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
 const CHUNK_BYTES = 2 * KiB;
-/** The limit on pending write requests, which bounds the size of one log entry. */
+/**
+ * The limit on pending write requests (frames). The leader packs them into one log entry, so this bounds an entry's
+ * size.
+ */
 const FRAMES_PER_ENTRY = 8;
 export const TIMEOUT_MS = 1_000;
 
@@ -53,6 +56,8 @@ export class SimulatedNode {
   async start(): Promise<void> {
     const world = this.#world;
     const random = world.prng.next;
+    // The clock drifts by up to 5%. It also acts as the process's event loop: all of its callbacks run through the
+    // clock.
     const clock = new ProcessClock(world.time, world.prng.between(0.95, 1.05));
     const network = (id: number): MemoryNetwork => {
       this.id = id;
@@ -71,6 +76,7 @@ export class SimulatedNode {
     });
     const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
     const runtime = new StateMachineRuntime(node, {
+      // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
       ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
@@ -78,13 +84,15 @@ export class SimulatedNode {
     });
     world.trace.recordEvent(`node ${this.id} starts`);
     this.process = { clock, node, runtime, trackedMachine: stateMachine.tracked };
-    runtime.rebuilt.catch(() => undefined); // reported through `onFailed`
+    // `rebuilt` settles once the state machine is restored from disk. A failure is also reported through `onFailed`.
+    runtime.rebuilt.catch(() => undefined);
     this.#workload.start(runtime, clock);
   }
 
   /** Resumes the process after a pause. */
   resume(): void {
     this.process?.clock.resume();
+    // No connections are made to a paused process, so make them now. The network has a handler once it has started.
     if (this.process !== null && this.#network?.handler != null) this.#world.hub.join(this.#network);
   }
 
@@ -93,6 +101,7 @@ export class SimulatedNode {
     const [process, storage] = [this.process, this.#storage];
     this.process = null;
     this.#storage = null;
+    // `transfers` counts Raft snapshot transfers. The node's own metrics end with its process.
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
     storage?.crash(this.#world.prng.nextSeed());
@@ -109,11 +118,12 @@ export class SimulatedNode {
 
   async #openStorage(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
     const { prng, time } = this.#world;
+    // In stepped mode, storage has no threads and works only when the driver steps it.
     const steppedOptions = {
       ...options,
       mode: 'stepped',
       memoryDisk: this.#memoryDiskName,
-      entropy: prng.hex(64),
+      entropy: prng.hex(64), // replaces the randomness of the operating system
     } as const;
     const storage = await this.#world.runInRealTime(() => openStorage(steppedOptions));
     this.#storage = storage;
@@ -123,6 +133,7 @@ export class SimulatedNode {
       stepDurationMs: () => prng.between(0.1, 1),
       onProgress: () => clock.poll(options.onProgress),
     });
+    // Any callback of the process may submit storage work.
     clock.onRun = () => driver.runPendingSteps();
     return storage;
   }
@@ -137,7 +148,7 @@ export class SimulatedNode {
 
 /**
  * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
- * Every record fits in half a segment.
+ * A WAL segment (one file of the log) is large enough for two log entries of maximum size.
  */
 function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
   const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES + KiB;
@@ -149,6 +160,7 @@ function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
     heartbeatIntervalMs: 50,
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
     storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
+    // One byte: no log is kept for lagging followers, so that they need snapshots.
     limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_PER_ENTRY },
   };
 }

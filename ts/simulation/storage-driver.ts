@@ -9,11 +9,13 @@ export interface StorageDriverOptions {
   isStalled(): boolean;
   /** Returns the virtual duration of the next storage step. */
   stepDurationMs(): number;
+  /** Called after each step that did work. */
   onProgress(): void;
 }
 
 /**
- * Drives a storage engine in stepped mode, in which it has no threads of its own, by running its steps in virtual time.
+ * Drives a storage engine that is in stepped mode. Such an engine has no threads, and does one unit of work, such as a
+ * disk write, per call of `step`. The driver makes those calls in virtual time.
  */
 export class StorageDriver {
   readonly #storage: Storage;
@@ -42,8 +44,8 @@ export class StorageDriver {
   }
 
   /**
-   * Periodically passes the virtual time to the storage engine, so that idle read snapshots expire and a full disk is
-   * retried.
+   * Periodically passes the virtual time to the storage engine, which uses it to expire idle RocksDB snapshots and to
+   * retry writes after a full disk.
    */
   #updateClock(): void {
     if (!this.#options.isOpen()) return;

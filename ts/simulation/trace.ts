@@ -5,7 +5,9 @@ export class Trace {
   /** Receives log lines. Null if logging is disabled, in which case callers should not format any. */
   readonly write: ((line: string) => void) | null;
   readonly #now: () => number;
+  /** Covers the contents of all events. */
   #crc = 0;
+  /** Also covers their times, and the sender and receiver of each frame. */
   #timedHash = 0x9e37_79b9;
   #eventCount = 0;
 

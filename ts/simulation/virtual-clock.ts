@@ -95,7 +95,10 @@ function isEarlier(a: ScheduledEvent, b: ScheduledEvent): boolean {
 const PHASES = ['timer', 'poll', 'endOfTurn'] as const;
 type Phase = (typeof PHASES)[number];
 
-/** The clock of one simulated process. It can drift, jump ahead, pause or end, independently of virtual time. */
+/**
+ * The clock and event loop of one simulated process. It can drift, jump ahead, pause or end, independently of virtual
+ * time.
+ */
 export class ProcessClock implements Clock {
   /** Called before every callback of this process. */
   onRun: (() => void) | null = null;
@@ -138,11 +141,12 @@ export class ProcessClock implements Clock {
     };
   }
 
+  /** Runs a callback at the end of this event-loop iteration, like `setImmediate`. */
   endOfTurn(run: () => void): void {
     this.#time.at(this.#time.now(), () => this.#run('endOfTurn', run));
   }
 
-  /** Runs an I/O callback now, or on resume if the process is paused. */
+  /** Runs an I/O callback, as in libuv's poll phase: now, or on resume if the process is paused. */
   poll(run: () => void): void {
     this.#run('poll', run);
   }

@@ -10,7 +10,7 @@ import type { World } from './world.js';
 const CALLERS_PER_NODE = 2;
 const CONCURRENT_PROPOSALS_MAX = 3;
 const THINK_TIME_MS = 30;
-/** The limit per node. */
+/** The most commands that the callers of one node can have in flight. */
 export const COMMANDS_IN_FLIGHT_MAX = CALLERS_PER_NODE * CONCURRENT_PROPOSALS_MAX;
 
 /** Simulated callers on every node, which propose commands, run queries and check the responses. */
@@ -59,6 +59,7 @@ export class Workload {
     const id = ++this.#lastCommandId;
     commandWithId.writeUInt32LE(id);
     try {
+      // The simulator's wrapper around the state machine returns each command's id as its result.
       const result = await runtime.propose(commandWithId);
       if (result !== id) this.#world.fail('consistency', `command ${id} received the result of command ${result}`);
       counts.acknowledged += 1;
@@ -72,6 +73,7 @@ export class Workload {
     const consistency = this.#world.prng.pick(['linearizable', 'linearizable', 'stale'] as const);
     const minCount = consistency === 'stale' ? 0 : this.#oracle.appliedCount;
     try {
+      // The wrapper answers a query with the number of commands that the queried state includes.
       const observedCount = Number(await runtime.query(query, { consistency }));
       if (observedCount < minCount)
         this.#world.fail(

@@ -11,8 +11,8 @@ import { ProcessClock, VirtualTime } from './virtual-clock.js';
 const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 
 /**
- * The virtual time, PRNG and network of one run. Pending promise callbacks run between any two events, so async code
- * runs in virtual time.
+ * The virtual time, PRNG and network of one run. All pending promise callbacks run before the next event, so async code
+ * takes no virtual time.
  */
 export class World {
   readonly settings: Settings;
@@ -22,6 +22,7 @@ export class World {
   readonly networkFaults: NetworkFaults;
   /** The in-memory network that connects the nodes. */
   readonly hub: MemoryHub;
+  /** The statistics of the run. `SimulationReport` in options.ts describes each one. */
   readonly counts = { acknowledged: 0, answered: 0, snapshots: 0, restores: 0, transfers: 0 };
   readonly #realTimeTasks: (() => Promise<void>)[] = [];
   #failure: { readonly error: unknown } | null = null;
@@ -31,8 +32,10 @@ export class World {
     this.prng = new Prng(settings.seed, 'world');
     this.trace = new Trace(() => this.time.now(), settings.log ?? null);
     this.networkFaults = new NetworkFaults(NETWORK_PROFILE, this.prng);
+    // Frames are lost only while the `loss` fault is injected.
     this.networkFaults.isLossy = false;
     const clock = new ProcessClock(this.time);
+    // The hub's own delays are zero, because the fault model below replaces them.
     this.hub = new MemoryHub({ clock, random: this.prng.next, delayMs: 0, jitterMs: 0, queueBytesMax: 64 * MiB });
     this.hub.faultModel = (from, to, frame) => this.networkFaults.planDelivery(from, to, frame);
     this.hub.onDelivery = (from, to, frame) => this.trace.recordFrame(from, to, frame);
@@ -42,7 +45,10 @@ export class World {
     return new Promise((resolve) => this.time.at(this.time.now() + ms, resolve));
   }
 
-  /** Runs a task that needs real time. Such tasks run one at a time, while virtual time is stopped. */
+  /**
+   * Runs a task that waits for real I/O or threads, such as opening storage. Such tasks run one at a time, while
+   * virtual time is stopped.
+   */
   runInRealTime<T>(task: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => this.#realTimeTasks.push(() => task().then(resolve, reject)));
   }
