@@ -67,6 +67,7 @@ export function renderError(error: unknown): string {
   return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exitNote}`)}\n`;
 }
 
+/** `error.outcome` states whether a failed write is known not to have been applied, or may have been. */
 function outcomeSuffix(error: EraftError): string {
   if (error.outcome === 'unknown') return '; the write may have been applied';
   if (error.outcome === 'not-applied' || ENVIRONMENT_ERRORS.has(error.code) || error.code === 'ERAFT_CONFIG') {

@@ -30,7 +30,7 @@ export async function httpGet(
     signal: AbortSignal.timeout(options.timeoutMs),
     ...(tls === undefined ? { agent: false } : { createConnection: () => tls.connect(address) }),
   });
-  request.on('error', () => undefined); // A later error is reported by the response stream.
+  request.on('error', () => undefined); // an error after the response has started is thrown when the body is read
   const [response] = (await once(request, 'response')) as [IncomingMessage];
   return { status: response.statusCode ?? 0, body: await text(response) };
 }

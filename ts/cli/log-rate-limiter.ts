@@ -17,8 +17,8 @@ export class LogRateLimiter<Level extends string> {
   readonly #write: (level: Level, message: string, fields: Fields) => void;
   readonly #counts = new Map<string, number>();
   /**
-   * For each kind that is over the limit, its most recent line, ordered by arrival. `endWindow` still writes this line,
-   * so it counts as suppressed only if a newer one replaces it.
+   * For each kind that is over the limit, its most recent line, ordered by arrival. `endWindow` writes these lines, so
+   * a line is counted in `#suppressed` only when a newer one replaces it here.
    */
   readonly #latestSuppressed = new Map<string, readonly [Level, string, Fields]>();
   #windowTimer: Timer | undefined;

@@ -2,6 +2,8 @@
 // terminal. Logging must never stall the node, so lines that exceed a bounded queue are dropped and counted.
 import { fstatSync, write, writeSync } from 'node:fs';
 
+const STDERR_FD = 2;
+
 /** The maximum size of the queue that fills while a write is in progress. Further lines are dropped. */
 const QUEUED_CHARACTERS_MAX = 1024 * 1024;
 const AUDIT_QUEUED_CHARACTERS_MAX = 16 * QUEUED_CHARACTERS_MAX;
@@ -42,7 +44,7 @@ export class LogWriter {
     this.#enqueue(line, AUDIT_QUEUED_CHARACTERS_MAX);
   }
 
-  /** Called at process exit. Later lines are only queued, to be collected by `takeQueued`. */
+  /** Called at process exit. Marks a write as in progress, so that later lines are only queued, for `takeQueued`. */
   pause(): void {
     this.#writing = true;
   }
@@ -88,18 +90,18 @@ export class LogWriter {
 
 /** Creates a writer to the stderr of this process. Lines that are still queued at exit are written synchronously. */
 export function openLogWriter(formatDropNotice: (lineCount: number) => string): LogWriter {
-  const stderrStats = fstatSync(2);
+  const stderrStats = fstatSync(STDERR_FD);
   // `process.stderr` does not block on a pipe, but it blocks on a file or terminal, so those are written through the
   // thread pool.
   const isPipe = stderrStats.isFIFO() || stderrStats.isSocket();
   const writer = new LogWriter(
-    isPipe ? (text, done) => process.stderr.write(text, done) : fileSink(2),
+    isPipe ? (text, done) => process.stderr.write(text, done) : fileSink(STDERR_FD),
     formatDropNotice,
   );
   process.on('exit', () => {
     const remaining = writer.takeQueued();
     try {
-      if (remaining !== '') writeSync(2, remaining);
+      if (remaining !== '') writeSync(STDERR_FD, remaining);
     } catch {
       // stderr itself failed, so the error cannot be reported.
     }

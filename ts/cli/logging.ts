@@ -28,6 +28,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
   const rateLimiter = new LogRateLimiter<Level>(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
     writer.write(formatLine(...line)),
   );
+  // Queue the rate limiter's held-back lines before the writer's own exit listener writes the queue synchronously.
   process.prependListener('exit', () => {
     writer.pause();
     rateLimiter.endWindow();

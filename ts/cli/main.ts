@@ -21,8 +21,8 @@ export async function main(argv: readonly string[]): Promise<ExitCode> {
   process.umask(0o077); // files that commands create contain data or private keys
   if (argv[0] === 'serve') setV8Flags();
   const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
-  // Without a listener, a failed write would crash the process with a stack trace. `write` reports the failure to its
-  // caller instead.
+  // Without a listener, a failed write would crash the process with a stack trace. `write` in io.ts reports the failure
+  // to its caller instead.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
   return runProgram(argv, PROCESS_IO);
 }

@@ -28,6 +28,9 @@ Put options before the key or after the value. A key or value may look like an o
 Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment, 4 not found, 5 outcome unknown.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
+/**
+ * @param run - Receives the action of the command that was parsed. `runProgram` executes it after parsing has finished.
+ */
 export function buildProgram(io: Io, run: (action: CommandAction) => void): Command {
   const program = new Command('eraft')
     .description('A replicated, linearizable key-value store.')

@@ -36,7 +36,9 @@ export function hasLostQuorum({ nodes }: ShardStatus, unreachable: readonly numb
 }
 
 /**
- * @param isCurrent - False for a past configuration, which has no leader or size information.
+ * The `split` column names the shard from which each shard was split, and the cause.
+ *
+ * @param isCurrent - False for an earlier version of the shard list, which has no leader or size information.
  * @param unreachable - The ids of the unreachable nodes.
  */
 export function formatShardTable(

@@ -3,6 +3,7 @@
 /** The number of buckets per power of two. */
 const SUB_BUCKETS = 1024;
 const SUB_BUCKET_BITS = 10;
+/** The values are nanoseconds, so 42 bits cover more than an hour. */
 const VALUE_BITS_MAX = 42;
 const VALUE_MAX = 2 ** VALUE_BITS_MAX - 1;
 const TWO_POW_32 = 2 ** 32;
@@ -60,8 +61,8 @@ export class Histogram {
 }
 
 /**
- * Keeps the top `SUB_BUCKET_BITS + 1` bits of `value`. Large values need arithmetic, because bit operations use 32
- * bits.
+ * Maps `value` to a bucket by its top `SUB_BUCKET_BITS + 1` significant bits. Values of 2^32 and above are divided
+ * instead of shifted, because JavaScript's bit operations truncate to 32 bits.
  */
 function bucketIndex(value: number): number {
   const bits = value < TWO_POW_32 ? 32 - Math.clz32(value) : 64 - Math.clz32(value / TWO_POW_32);

@@ -35,7 +35,10 @@ export function keyIndexGenerator(distribution: Distribution, count: number, ran
   };
 }
 
-/** With `spread`, keys cycle through these first characters, so that evenly split shards receive equal load. */
+/**
+ * With `spread`, keys cycle through these first characters. A store that is split into key ranges (shards) by the first
+ * character then receives equal load on each range.
+ */
 const SPREAD_PREFIXES = '0123456789abcdefghijklmnopqrstuvwxyz';
 
 /**

@@ -138,7 +138,8 @@ export class LoadGenerator {
       this.#backlog = dueCount - startedCount;
       if (this.#backlog > this.#backlogMax) this.#backlogMax = this.#backlog;
     };
-    // Tick once per burst. If bursts are far apart, divide the time between them into equal, shorter intervals.
+    // The pacer (a precise interval timer) ticks once per burst. If bursts are more than `PACER_INTERVAL_MS_MAX` apart,
+    // the time between them is divided into equal, shorter intervals.
     const pacer = await Pacer.start(burstNs / 1e6 / Math.ceil(burstNs / 1e6 / PACER_INTERVAL_MS_MAX), () => {
       dueCount = (Math.floor((nowNs() - startNs) / burstNs) + 1) * burstSize;
       startDueOperations();

@@ -6,8 +6,8 @@ import { FLAG_INDEX, type PacerWorkerData } from './pacer.js';
 const { sharedFlags, intervalMs } = workerData as PacerWorkerData;
 
 /**
- * @param start - The start of the schedule, from `process.hrtime`. The message arrives later than that, so counting
- *   from its arrival would delay every tick.
+ * @param start - The start of the schedule, from `process.hrtime`. The main thread sends it in a message, which arrives
+ *   slightly later, so counting from the arrival would delay every tick.
  */
 function run(start: bigint): void {
   const elapsedMs = Number(process.hrtime.bigint() - start) / 1e6;
@@ -15,6 +15,7 @@ function run(start: bigint): void {
     const remainingMs = nextTickMs - performance.now();
     if (remainingMs > 0) Atomics.wait(sharedFlags, FLAG_INDEX.stopped, 0, remainingMs);
     if (Atomics.load(sharedFlags, FLAG_INDEX.stopped) !== 0) return;
+    // Skip this tick if the main thread has not handled the previous one yet.
     if (Atomics.exchange(sharedFlags, FLAG_INDEX.tickPending, 1) === 0) parentPort?.postMessage(0);
   }
 }

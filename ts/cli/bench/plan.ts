@@ -9,7 +9,7 @@ export interface BenchPlan {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly connections: number;
-  /** The number of operations in flight per connection. In an open loop, this is an upper limit. */
+  /** The number of operations in flight per connection. If `rate` is not zero, this is only an upper limit. */
   readonly inFlight: number;
   /**
    * Operations per second, across all connections. Zero selects a closed loop, in which each response triggers the next
@@ -18,6 +18,7 @@ export interface BenchPlan {
   readonly rate: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
+  /** The number of distinct keys. */
   readonly keys: number;
   readonly keyBytes: number;
   readonly valueBytes: number;

@@ -67,7 +67,7 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
       allServing.then(() => waitForLeader(resolveToken({}, io), plans, printLine, cancellation.signal)),
       stopRequested,
     ]);
-    // Each race yields a number, unless a stop was requested first.
+    // A race yields the leader's id or the shard count, which are numbers, unless a `StopReason` arrives first.
     if (typeof leader === 'number') {
       savePorts(options.dataDir, plans);
       const shards =
@@ -109,7 +109,8 @@ async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {
   let redisPorts: number[] = [];
   try {
     mkdirSync(options.dataDir, { recursive: true });
-    const freePorts = await choosePorts(0, 3 * nodeCount); // one call, because separate calls could return duplicates
+    // base 0 selects free ports; separate calls could return duplicates
+    const freePorts = await choosePorts(0, 3 * nodeCount);
     const autoPorts = {
       client: freePorts.slice(0, nodeCount),
       peer: freePorts.slice(nodeCount, 2 * nodeCount),
@@ -201,7 +202,7 @@ async function queryLeader(endpoints: readonly string[], token: string | undefin
     try {
       return (await client.status({ timeoutMs: 1_000 })).leader;
     } finally {
-      await client.close({ timeoutMs: 1 });
+      await client.close({ timeoutMs: 1 }); // do not wait for pending calls
     }
   } catch (error) {
     // The nodes are still starting, so the caller should try again. Authentication errors are permanent.

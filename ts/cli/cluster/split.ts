@@ -32,6 +32,6 @@ export async function splitStore(endpoints: readonly string[], count: number, to
     if (shards.length === 1) for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key));
     return shards.length;
   } finally {
-    await client.close({ timeoutMs: 1 });
+    await client.close({ timeoutMs: 1 }); // do not wait for pending calls
   }
 }

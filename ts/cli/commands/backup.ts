@@ -16,6 +16,7 @@ interface SnapshotFlags extends ClientFlags {
   readonly json?: boolean;
 }
 
+/** Formats one node's result of `client.compact()`, which takes a snapshot and then compacts the log. */
 function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
   if (state === 'done') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
   if (state === 'failed') return `node ${node}: snapshot failed: ${problem}`;
@@ -51,6 +52,7 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
     await withClient(flags, io, (client) => download(client, target, io));
     const { inspectBackup } = await import('../../storage/offline-tools.js');
     const { snapshots, missingRanges } = await inspectBackup(target.partialPath);
+    // `missingRanges` describes the key ranges that no snapshot in the backup covers.
     if (missingRanges !== '')
       throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missingRanges}`);
     commitBackupFile(target);

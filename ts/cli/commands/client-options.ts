@@ -28,7 +28,10 @@ export interface ClientFlags {
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
-/** Adds the connection flags to `command` and returns it. `timeoutMs` is only shown in the help text. */
+/**
+ * Adds the connection flags to `command` and returns it. `timeoutMs` is only the default that the help text shows: the
+ * caller must pass the same value to `withClient`.
+ */
 export function addClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS): Command {
   return command
     .option(
@@ -131,7 +134,7 @@ export async function withClient<R>(
   try {
     return await action(client);
   } finally {
-    await client.close({ timeoutMs: 1 });
+    await client.close({ timeoutMs: 1 }); // do not wait for pending calls
   }
 }
 

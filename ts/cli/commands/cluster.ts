@@ -100,6 +100,7 @@ const SETTINGS = {
         io.stderr,
         'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n',
       );
+      // This configuration is the list of shards and their nodes, not a Raft configuration.
       return formatConfiguration(configuration, /* isCurrent */ true);
     };
   },

@@ -74,6 +74,7 @@ async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOpt
   const probeAll = (addresses: readonly string[]) =>
     Promise.all([...new Set(addresses)].map((address) => probe(address, options)));
   const endpointProbes = await probeAll(endpoints);
+  // Each node reports on the whole cluster. Merging picks the most informative report and fills its gaps.
   const bestStatus = mergeStatuses(endpointProbes.flatMap(({ status }) => status ?? []));
   const [clientError] = endpointProbes.flatMap((result) => result.clientError ?? []);
   if (bestStatus === undefined && clientError !== undefined) throw clientError;

@@ -34,7 +34,8 @@ function formatFields(fields: readonly Field[], indent = ''): string {
 function formatMembers(confHex: string): string {
   if (confHex === '') return 'not recorded';
   const labels = [...decodeGroupConf(Buffer.from(confHex, 'hex')).members].map(
-    ([id, { directoryId, role }]) => `${nodeOf(id)}=${directoryId ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
+    ([id, { directoryId, role }]) =>
+      `${nodeOf(id)}=${directoryId ?? '-'}${(role & ROLE.voter) === 0 ? ' (non-voting)' : ''}`,
   );
   return labels.join(', ');
 }
@@ -45,8 +46,8 @@ function formatFeatureLevel(confHex: string): string {
 }
 
 /**
- * Sums the snapshots of a backup. `count` is the number of shards. It and `keys` exclude the `system` group, which
- * holds only cluster metadata.
+ * Sums the snapshots of a backup. `count` is the number of shards, and `revision` (a counter of writes) is the highest
+ * of any shard. `count` and `keys` exclude the `system` group, which holds only cluster metadata.
  */
 export function backupTotals(
   snapshots: readonly InspectedSnapshot[],
@@ -77,10 +78,12 @@ function formatBackup({ snapshots, missingRanges }: InspectedBackup): string {
   return `${header}${snapshots.map((snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`).join('')}`;
 }
 
+/** @param missingRanges - A description of the key ranges that the file lacks. Empty if it is complete. */
 function incompleteFields(missingRanges = ''): Field[] {
   return missingRanges === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missingRanges}`]];
 }
 
+/** `sessions` counts the client sessions, with which the group detects retried writes. */
 function snapshotFields(snapshot: InspectedSnapshot): Field[] {
   return [
     ['snapshot', snapshot.id],
@@ -117,6 +120,7 @@ function formatLog(log: InspectedLog, indent: string): string {
   return `${indent}log: ${log.segments} files, ${log.bytes} bytes\n${groupTexts.join('')}`;
 }
 
+/** Formats the state of each group in the store (RocksDB), to which committed entries are applied. */
 function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
   if (groups === null) return '  store: never flushed; all data is in the log\n';
   const groupTexts = groups.map((group) =>

@@ -47,8 +47,8 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
   /**
-   * Validates the arguments of a subcommand before any connection is made. `execute` runs the subcommand, and `warning`
-   * returns extra text for stderr, given the resulting number of voters.
+   * The implementation of a subcommand. Calling it validates the arguments, before any connection is made. In the
+   * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
    */
   type ArgumentParser = (...args: string[]) => {
     readonly execute: (client: Client) => Promise<readonly NodeInfo[]>;

@@ -84,6 +84,7 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
     if (proceed) await write(io.stderr, '\neraft: copying all data; the original data is not modified\n');
     return proceed;
   };
+  // Where the original data was moved. Null after a dry run, or if the user declined.
   const oldDataDir = await recover({ dir, confirm, force: flags.force, dryRun: flags.dryRun });
   if (flags.json === true) await write(io.stdout, `${JSON.stringify({ ...inspected, oldDataDir }, null, 2)}\n`);
   else if (oldDataDir !== null) {

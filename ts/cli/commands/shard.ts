@@ -38,6 +38,7 @@ function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
   ];
 }
 
+/** @throws UsageError if the move would reduce the number of the shard's replicas to fewer than three. */
 async function assertEnoughReplicas(client: Client, id: number, targetNodes: readonly number[]): Promise<void> {
   const warning = moveWarning(await client.cluster.shards(), id, targetNodes);
   if (warning === '') return;
@@ -54,7 +55,10 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
 
 export function addShardCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
-  /** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
+  /**
+   * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
+   * function that does the work.
+   */
   type ArgumentParser = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
   const addSubcommand = (
     usage: string,
@@ -73,7 +77,10 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
         const warnings = configuration.shards.flatMap(underReplicationWarning);
         if (warnings.length > 0) await write(io.stderr, warnings.join(''));
         const json = `${JSON.stringify(configurationJson(configuration), null, 2)}\n`;
-        await write(io.stdout, flags.json === true ? json : formatConfiguration(configuration, flags.at === undefined));
+        await write(
+          io.stdout,
+          flags.json === true ? json : formatConfiguration(configuration, /* isCurrent */ flags.at === undefined),
+        );
         return EXIT.ok;
       }),
     );

@@ -31,7 +31,8 @@ interface StatusFlags extends ClientFlags {
 
 const COLUMNS = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied', 'log', 'store'];
 /**
- * Extra columns for a cluster that has several shards: how many replicas the node has, leads, and has yet to catch up.
+ * Extra columns for a cluster that has several shards: the number of shards that the node stores, that it leads, and in
+ * which it has not caught up.
  */
 const SHARD_COLUMNS = ['shards', 'leads', 'behind'];
 
@@ -77,6 +78,7 @@ function statusWarnings(status: ClusterStatus): string[] {
     if (diskFull === true)
       lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
     for (const { id: peer, replicationState, beyondRetention, refused, unreachable } of peers) {
+      // `refused` is the reason why one of the two nodes rejected the other's handshake.
       if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
       if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);
       if (replicationState === 'snapshot')
@@ -95,6 +97,7 @@ function isConnectedToAnyNode(id: number, nodes: readonly NodeStatus[]): boolean
   return nodes.some(({ peers = [] }) => peers.some((peer) => peer.id === id && peer.connected));
 }
 
+/** Warns about nodes that are connected to a peer, but not to the node that collected the status (`answeredBy`). */
 function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
   if (answeredBy === undefined) return [];
   const others = nodes.filter(({ id }) => id !== answeredBy);
@@ -107,7 +110,7 @@ function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
  * their votes in the meta group do not.
  */
 function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: ClusterStatus): string[] {
-  // A node cannot be removed while a shard has no leader.
+  // The advice is to remove the node, which needs a learner to replace it, and a leader in every shard.
   if (learners.length === 0 || shards.some(({ leader }) => !leader)) return [];
   const unreachable = nodes.filter(
     ({ id, reachable }) => !reachable && !learners.includes(id) && !isConnectedToAnyNode(id, nodes),

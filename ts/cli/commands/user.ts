@@ -1,4 +1,5 @@
-// `eraft user`: manages users, their permissions and their tokens.
+// `eraft user`: manages users and their tokens. A user's `Rights` consist of permissions, quotas (the field `limits`),
+// and whether the user may authenticate with a certificate.
 import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
 import type { CommandAction } from '../exit.js';
@@ -6,7 +7,7 @@ import { EXIT, UsageError } from '../exit.js';
 import { formatTable, type Io, write } from '../io.js';
 import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
 
-/** For each per-user limit, its flag and the description of its unit. */
+/** For each quota, its flag and the description of its unit. */
 const QUOTA_FLAGS = {
   requestsPerSecond: ['--requests-per-second', 'keys read or written per second'],
   bytesPerSecond: ['--bytes-per-second', 'request and response bytes per second'],
@@ -35,7 +36,10 @@ interface CommandOutput {
   readonly notice?: string;
 }
 
-/** Validates the arguments of a subcommand before any connection is made, and returns the function that runs it. */
+/**
+ * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
+ * function that does the work. `name` is the user name. An argument that the subcommand does not take is empty.
+ */
 type ArgumentParser = (flags: UserFlags, name: string, id: string) => (users: Users) => Promise<CommandOutput>;
 
 function addPermissionFlags(command: Command): Command {

@@ -124,31 +124,34 @@ function addWriteFlags(command: Command, hasValue: boolean): Command {
 export function addWriteCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const valueHelp = "the value, or '-' for standard input";
   const ttlHelp = 'the key expires after this many milliseconds';
-  addWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
     .description('set the value of a key')
     .option('--ttl-ms <ms>', ttlHelp)
     .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
       run(() => put(key, valueText, flags, io)),
     );
-  addWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
     .description('append to the value of a key')
     .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
       run(() => append(key, valueText, flags, io)),
     );
-  addWriteFlags(program.command('delete').argument('<key>'), false)
+  addWriteFlags(program.command('delete').argument('<key>'), /* hasValue */ false)
     .description('delete a key; succeeds even if the key does not exist')
     .action((key: string, flags: WriteFlags) => run(() => remove(key, flags, io)));
   addWriteFlags(
     program.command('increment').argument('<key>').argument('[by]', 'the integer to add; may be negative (default 1)'),
-    false,
+    /* hasValue */ false,
   )
     .description('add to the integer stored at a key and print the result')
     .option('--ttl-ms <ms>', `${ttlHelp}, unless it already has a TTL`)
     .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
-  addWriteFlags(program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"), false)
+  addWriteFlags(
+    program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"),
+    /* hasValue */ false,
+  )
     .description('set when a key expires; exit code 4 if it does not exist')
     .action((key: string, ms: string, flags: WriteFlags) => run(() => touch(key, ms, flags, io)));
-  addWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), true)
+  addWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
     .option('--if-value <value>', 'only if the key has this value')

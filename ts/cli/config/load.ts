@@ -55,6 +55,7 @@ function parseSetting(option: ServeOption, rawValue: unknown, source: string): S
   } catch (error) {
     const message = error instanceof Error ? error.message : String(error);
     throw new UsageError(
+      // `secret.format` ignores its argument and returns a placeholder.
       `invalid value ${option.type === secret ? secret.format('') : JSON.stringify(rawValue)} for ${option.name} (${source})`,
       `it ${message}`,
       `correct the value. ${option.name}: ${option.description}`,

@@ -1,6 +1,12 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
 // configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
 // table.
+//
+// Terms in the descriptions:
+// - A shard is a key range with its own Raft group. The store is the RocksDB database to which entries are applied.
+// - An apply batch is a set of committed entries that are written to the store together.
+// - A client batch is the operations that a client sends in one message. Option names call it a frame.
+// - A revision is a counter of a shard's writes. A read can wait until a node has reached a given revision.
 import { DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS, type NodeLimits } from '../../multiraft/options.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';

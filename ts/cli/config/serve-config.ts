@@ -146,14 +146,14 @@ function tlsOptionsFrom(settings: Settings): TlsOptions | undefined {
 }
 
 /**
- * Checks the TLS options, that no address is exposed to the network unprotected, and that clients can be given an
- * address.
+ * Checks three things: the TLS options are consistent, no listener is exposed to the network unprotected, and the node
+ * has an address that it can advertise to clients.
  */
 function checkListeners(
   { listen, peerListen, advertise, tls }: ServeConfig,
   settingValue: (name: string) => OptionValue | undefined,
 ): void {
-  if (tls !== undefined) validateTlsOptions('eraft serve', tls, peerListen !== undefined);
+  if (tls !== undefined) validateTlsOptions('eraft serve', tls, /* hasPeers */ peerListen !== undefined);
   const protection = { tls, auth: settingValue('auth') === true, insecure: settingValue('insecure') === true };
   for (const address of [settingValue('listen'), settingValue('redisListen')]) {
     if (address !== undefined) validateExposure(String(address), 'clients', protection);

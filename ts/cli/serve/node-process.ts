@@ -45,7 +45,8 @@ export async function runNode(
   for (const warning of warnings) logger.warn(warning);
   const stopRequest = waitForStopRequest(supervisorPipe);
   const dataDir = resolve(config.dataDir);
-  // A new data directory is logged explicitly, because it may indicate a wrong path or an unmounted disk.
+  // Every initialized data directory has an `identity` file. A new directory is logged explicitly, because it may
+  // indicate a wrong path or an unmounted disk.
   const isNew = !existsSync(join(dataDir, 'identity'));
   if (!(await waitUntilHostResolves(config.listen.host, logger, stopRequest))) return EXIT.ok;
   const pollMicros = resolvePollMicros(config);
@@ -81,6 +82,7 @@ export async function runNode(
     logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
     process.exit(EXIT.failure);
   }, STOP_TIMEOUT_MS);
+  // Transfers leadership to other nodes before the listeners close.
   await server.transferAndClose(node);
   await node.close();
   clearTimeout(forceExitTimer);
@@ -166,6 +168,7 @@ function createJoinCallback(
     try {
       return await joinCluster(endpoints, joinRequest, tls, token);
     } catch (cause) {
+      // These errors are not fixed by another address or token, so the advice below would mislead.
       if (cause instanceof LoopbackJoinError) throw cause;
       if (!EraftError.is(cause) || ['ERAFT_IDENTITY_MISMATCH', 'ERAFT_TLS'].includes(cause.code)) throw cause;
       const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
