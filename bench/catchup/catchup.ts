@@ -61,8 +61,8 @@ const REPLACE_TIMEOUT_MS = 600_000;
 const SETTLE_SECONDS = 15;
 
 /**
- * For `log`, retains the whole log. Otherwise limits it to an eighth of the missed data, but at least to the minimum of
- * 256 MiB.
+ * Returns the `eraft serve` flags that force the catch-up method. For `log`, the whole log is retained (-1 is no
+ * limit). Otherwise it is limited to an eighth of the missed data, or to the smallest allowed limit of 256 MiB.
  */
 function serveFlags(method: CatchUpMethod, { megabytes }: CatchUpPlan): string[] {
   return ['--max-log-bytes', method === 'log' ? '-1' : String(Math.max(256, megabytes / 8) * MIB)];
@@ -162,11 +162,13 @@ async function highestTerm(cluster: EraftCluster): Promise<number> {
   return Math.max(...summaries.map(({ term }) => term ?? 0));
 }
 
+/** Returns the plan of the bulk writes that the lagging node misses. */
 function fillPlan(plan: CatchUpPlan, endpoints: readonly string[]): BenchPlan {
   const keys = Math.ceil((plan.megabytes * MIB) / VALUE_BYTES);
   return { ...loadPlan(plan, endpoints), keys, valueBytes: VALUE_BYTES };
 }
 
+/** Returns the plan of the steady load whose latency is measured. */
 function loadPlan(plan: CatchUpPlan, endpoints: readonly string[]): BenchPlan {
   return {
     workload: 'put',

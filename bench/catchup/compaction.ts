@@ -23,7 +23,9 @@ export interface CompactionResult {
   readonly never: RoundResults<LoadMetrics>;
   readonly always: RoundResults<LoadMetrics>;
   readonly maxLogBytes: number;
-  /** The peak size of the compacting leader's data directory, excluding the store. */
+  /**
+   * The peak size of the compacting leader's data directory, excluding the RocksDB store: mostly its log and snapshots.
+   */
   readonly peakNonStoreBytes: number;
   /** The number of snapshots that the leader took. */
   readonly snapshots: number;

@@ -1,4 +1,5 @@
-// Opens eraft's `Store` in the benchmark process, either standalone or as the leader of two nodes in child processes.
+// Opens eraft's embedded `Store` in the benchmark process, either as a single node or as the leader of a three-node
+// cluster whose followers are child processes.
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';

@@ -26,6 +26,7 @@ import type { Job, JobResult } from './job.js';
 
 const GO_SOURCES = fileURLToPath(new URL('../../../bench/engine/go/', import.meta.url));
 const NODE_SCRIPT = fileURLToPath(new URL('./node.js', import.meta.url));
+/** The two cases: many proposals in flight, and one at a time. */
 const LOADS = { many: { inFlight: 4_096, sampleEvery: 17 }, one: { inFlight: 1, sampleEvery: 1 } } as const;
 const CASES = ['many', 'one'] as const;
 const BYTES = 16;

@@ -17,7 +17,7 @@ const GRPC_STATUS_OK = '0';
 
 /**
  * Encodes a gRPC message: a compression flag (0), the length, and a protobuf body that has `byteFields` followed by the
- * boolean `trueFields`.
+ * boolean `trueFields`. A protobuf tag is `field << 3 | wire type`, where type 2 is bytes and type 0 is a varint.
  */
 export function encodeGrpcMessage(
   byteFields: readonly (readonly [field: number, value: Uint8Array])[],

@@ -1,8 +1,8 @@
 // npm run bench:etcd: compares three eraft nodes with three etcd members, in interleaved rounds on one machine and one
 // disk.
 //
-// Both clusters stay up for the whole run, so the report includes their idle CPU and memory usage. Read workloads.ts first
-// (the workloads), then systems.ts (how they are run).
+// Both clusters stay up for the whole run, so the report includes their idle CPU and memory usage. Read workloads.ts
+// first (the workloads), then systems.ts (how they are run).
 import { setTimeout as delay } from 'node:timers/promises';
 import { Option } from 'commander';
 import {

@@ -9,6 +9,7 @@ import { GrpcLoad } from './grpc-load.js';
 import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
 
 export type SystemName = 'eraft' | 'eraftOnUws' | 'etcd';
+/** The library with which eraft serves WebSocket clients: uWebSockets.js, or the `ws` package. */
 export type HttpBackendName = 'uws' | 'ws';
 
 export interface SystemUnderTest {

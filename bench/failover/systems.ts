@@ -45,6 +45,7 @@ export async function startEraft(workspace: Workspace): Promise<FailoverSystem> 
   };
 }
 
+/** `server` and `writer` are the paths of the etcd server and of its writer program (bench/etcd/go/writes). */
 export async function startEtcd(workspace: Workspace, server: string, writer: string): Promise<FailoverSystem> {
   const timingOptions = { 'heartbeat-interval': HEARTBEAT_MS, 'election-timeout': ELECTION_TIMEOUT_MS };
   const cluster = await EtcdCluster.start(workspace, server, timingOptions);

@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ManagedProcess } from '../lib/processes.js';
 
-/** The same for all systems. */
+/** The same for all systems. `outstanding` is the maximum number of puts in flight. */
 export const WRITER_CONFIG = {
   clients: 8,
   keys: 10_000,
@@ -23,6 +23,7 @@ export interface WriterStats {
   readonly longestMs: number;
 }
 
+/** The longest time without a completed write during one fault, and the number of failed writes. */
 export interface WriteGap {
   readonly ms: number;
   readonly errors: number;

@@ -3,8 +3,12 @@
 /** The kinds of abusive behaviour; attacker.ts implements them. */
 export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
 
+/** The key with a 1 MiB value, which the `reads` attack reads. */
 export const LARGE_KEY = 'large';
+/** The key that the `appends` attack extends. */
 export const TARGET_KEY = 'target';
+/** The prefix of the keys that the `ranges` attack deletes. */
 export const RANGE_PREFIX = 'range-';
+/** The prefix of the keys that the well-behaved client reads. */
 export const SMALL_PREFIX = 'small-';
 export const SMALL_KEYS = 1_000;

@@ -25,11 +25,9 @@ const CALLERS = 8;
 const TARGET_BYTES = 900_000;
 const RANGE_KEYS = 20_000;
 
-/**
- * The memory limit per node that docs/operations.md promises under load. `SLOWDOWN_MAX` limits the growth of the p99
- * latency.
- */
+/** The memory limit per node that docs/operations.md promises under load. */
 const MEMORY_MIB_MAX = 600;
+/** The highest acceptable factor by which the attack may raise the p99 latency. */
 const SLOWDOWN_MAX = 20;
 
 interface HostileOptions extends BaseOptions {

@@ -32,7 +32,7 @@ export interface EraftLoadOptions {
   readonly rate?: number;
 }
 
-/** Writes every key once. */
+/** Writes every key once, by running a short `get` benchmark: `eraft bench` writes all keys before it reads them. */
 export async function fillEraft(
   workspace: Workspace,
   cluster: EraftCluster,

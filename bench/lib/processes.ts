@@ -133,6 +133,7 @@ function statFields(pid: number | 'self'): string[] {
   }
 }
 
+/** The positions of the CPU time fields in the result of `statFields`; see proc(5). */
 const UTIME = 11;
 const STIME = 12;
 const CUTIME = 13;

@@ -1,4 +1,5 @@
-// Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them.
+// Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them. A write frame consists
+// of a header and a CommandBatch, the FlatBuffers table with the commands.
 import {
   allocateWriteFrame,
   COMMAND,

@@ -104,13 +104,14 @@ async function responseCases(driver: StorageDriver): Promise<BenchCase[]> {
   ];
 }
 
-/** Returns a copy of the ResultBatch for a record that contained a single batch. */
+/** Returns a copy of the first ResultBatch (the response body for a batch of writes) in the state machine's output. */
 function extractResultBatch(results: Uint8Array): Uint8Array {
   const length = new DataView(results.buffer, results.byteOffset).getUint32(RESULT_RECORD_HEADER_BYTES, true);
   const offset = RESULT_RECORD_HEADER_BYTES + BATCH_HEADER_BYTES;
   return results.slice(offset, offset + length);
 }
 
+/** Reads the sample keys from the store's memory, and returns the encoded response body. */
 function readAll(driver: StorageDriver): Uint8Array {
   const keys = new ReadKeyBuffer();
   for (const key of sampleKeys(COUNT)) keys.add(key);

@@ -8,6 +8,7 @@ import { ratio } from '../lib/report.js';
 import { medianPerMetric } from '../lib/rounds.js';
 import type { Workspace } from '../lib/workspace.js';
 
+/** Writes go through the page cache (`cached`), or bypass it with O_DIRECT (`direct`). */
 export const LOG_MODES = ['cached', 'direct'] as const;
 export type LogMode = (typeof LOG_MODES)[number];
 export const LOG_RECORD_BYTES = [4_096, 16_384, 65_536, 262_144, 1_048_576] as const;
@@ -21,7 +22,7 @@ export interface AppendMetrics {
   readonly p99Micros: number;
 }
 
-/** The system names that `log_append` prints; its source describes them. */
+/** The system names that `log_append` prints. `bare` is the write-and-sync loop, and `log` is eraft's WAL. */
 export type AppendSystem = 'bare' | 'bare-fdatasync' | 'log' | 'log-sequential';
 
 export interface LogRow {

@@ -1,4 +1,5 @@
-// Microbenchmarks of the placement planner on a large cluster: 1,000 nodes and 100,000 shards with three replicas each.
+// Microbenchmarks of the placement planner, which assigns each shard's replicas and leader to nodes. The cluster is
+// large: 1,000 nodes and 100,000 shards with three replicas each.
 import { planPlacement } from '../../ts/placement/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/placement/plan-input.js';
 import { type BenchCase, statelessSuite } from './suite.js';

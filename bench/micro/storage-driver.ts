@@ -1,4 +1,5 @@
-// Drives the storage engine for one group without Raft: builds records, and appends and applies them in order.
+// Drives the storage engine (the Rust WAL and RocksDB store) for one Raft group, without running Raft. It builds
+// *records*, the encoded log entries that hold batches of commands, and appends and applies them in order.
 
 import {
   BATCH_HEADER_BYTES,
@@ -76,7 +77,10 @@ export class StorageDriver {
     return this.#waitUntil(() => this.storage.poll().durableSeq >= walSequence);
   }
 
-  /** Resolves when all entries up to `lastIndex` are applied to RocksDB. */
+  /**
+   * Resolves when all entries up to `lastIndex` are applied to RocksDB. It requests their results, and marks the apply
+   * as urgent.
+   */
   async apply(lastIndex: number): Promise<void> {
     const { stateMachine } = this.storage;
     if (!stateMachine.apply(GROUP, lastIndex, true, true))

@@ -1,5 +1,5 @@
-// Microbenchmarks of the storage path: command encoding, calls across the native boundary, batch verification, record
-// checks and apply.
+// Microbenchmarks of the storage path: command encoding, N-API calls into the Rust storage engine, verification of
+// command batches, checks of records (encoded log entries), and applying them to RocksDB.
 
 import { CommandBuffer } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../ts/storage/index.js';
@@ -36,7 +36,7 @@ export const nativeCallSuite: Suite = {
     const { storage } = driver;
     const cases: BenchCase[] = [
       {
-        name: 'applied(), the cheapest call',
+        name: 'appliedIndex(), the cheapest call',
         unit: 'call',
         unitsPerCall: 1,
         call: () => storage.stateMachine.appliedIndex(GROUP),

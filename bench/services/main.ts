@@ -30,6 +30,8 @@ interface Options extends BaseOptions {
 const WATCH_ROUNDS = 3;
 const CALLERS = 512;
 const VALUE = 'v'.repeat(256);
+/** Multiplying by this prime scatters consecutive keys and expiry times. */
+const SCATTER_PRIME = 7_919;
 /** Puts per second of the background load while keys expire. */
 const BACKGROUND_RATE = 2_000;
 
@@ -47,16 +49,16 @@ async function runClosedLoop(
 }
 
 /**
- * Measures put throughput with idle watchers, all on the leader, whose prefixes are interleaved with the written keys.
- * Then measures how long it takes to deliver one change to every watcher. The trials alternate because the store's
- * throughput fluctuates.
+ * Measures put throughput with idle watchers, all on the leader. Their prefixes sort between the written keys but match
+ * none of them. Then measures how long it takes to deliver one change to every watcher. Trials with one watcher and
+ * with many alternate, because the store's throughput fluctuates.
  */
 async function watch({ client, cluster }: ShardedCluster, { seconds, watchers }: Options): Promise<string[]> {
   const measure = async (): Promise<{ rate: number; micros: number }> => {
     const [end, before] = [performance.now() + seconds * 1_000, cpuMicrosOf(cluster.pids)];
     const puts = await runClosedLoop(
       () => performance.now() < end,
-      (i) => client.put(`${(i * 7_919) % 10_000}`, VALUE),
+      (i) => client.put(`${(i * SCATTER_PRIME) % 10_000}`, VALUE),
     );
     return { rate: puts / seconds, micros: (cpuMicrosOf(cluster.pids) - before) / puts };
   };
@@ -81,7 +83,7 @@ async function watch({ client, cluster }: ShardedCluster, { seconds, watchers }:
     return { count, ...cost, deliveryMs: performance.now() - started };
   };
   await measure(); // Warm up.
-  const trials = [await trial(0)]; // Must run first: the first watcher turns on the change log.
+  const trials = [await trial(0)]; // Must run first: once a watcher exists, nodes start to record changes for watches.
   for (let round = 0; round < WATCH_ROUNDS; round++) trials.push(await trial(1), await trial(watchers));
   return [0, 1, watchers].map((count) => {
     const matching = trials.filter((trial) => trial.count === count);
@@ -92,10 +94,12 @@ async function watch({ client, cluster }: ShardedCluster, { seconds, watchers }:
   });
 }
 
+/** Measures how long it takes to delete many keys that expire together, and how that affects put latency. */
 async function expiry({ client }: ShardedCluster, { seconds, keys }: Options): Promise<string[]> {
-  // Allows for writing 40 keys per millisecond, plus the baseline measurement.
+  // All keys expire in the second after this time. It leaves time to write 40 keys per millisecond, and then to measure
+  // the baseline.
   const expiresAt = performance.now() + keys / 40 + seconds * 1_000;
-  const ttlOf = (i: number): number => Math.ceil(expiresAt - performance.now()) + ((i * 7_919) % 1_000);
+  const ttlOf = (i: number): number => Math.ceil(expiresAt - performance.now()) + ((i * SCATTER_PRIME) % 1_000);
   await runClosedLoop(
     (i) => i < keys,
     (i) => client.put(`expires/${i}`, 'value', { ttlMs: ttlOf(i) }),

@@ -1,4 +1,4 @@
-// Helpers for benchmarks on a sharded three-node cluster.
+// Helpers for benchmarks on a sharded three-node cluster. A shard is a key range that one Raft group serves.
 import { keyAt } from '../../ts/cli/bench/keys.js';
 import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';

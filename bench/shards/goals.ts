@@ -22,7 +22,7 @@ export const GOALS = {
   loadSteady: goal('load', 'fixed rate: throughput, many shards / one', '×', 0.7, 0.95),
   loadP99: goal('load', 'fixed rate: p99, one shard / many', '×', 0.7, 0.95),
   loadThroughput: goal('load', 'closed loop: throughput, many shards / one', '×', 0.7, 0.95),
-  idleProcessor: goal('idle', 'CPU per node, % of a core', ' %', 5, 1),
+  idleCpu: goal('idle', 'CPU per node, % of a core', ' %', 5, 1),
   idleMemory: goal('idle', 'memory per group', ' KB', 50, 10),
   failover: goal('failover', 'time until all groups have a leader / election timeout', '×', 3, 1.5),
   moveGap: goal('move', 'longest time without a write', ' ms', 100, 20),

@@ -1,5 +1,5 @@
-// Measures nodes with many idle groups: their CPU and memory cost, and their recovery time after a node fails or
-// restarts.
+// Measures nodes with many idle Raft groups (one per shard): their CPU and memory cost, and their recovery time after a
+// node fails or restarts.
 import { setTimeout as delay } from 'node:timers/promises';
 import { prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchContext } from '../lib/command.js';
@@ -25,7 +25,7 @@ const KEYS = 1_000_000;
 const ELECTION_TIMEOUT_MS = 1_000;
 const POLL_MS = 10;
 const FAILOVER_TIMEOUT_MS = 60_000;
-/** After a start, it takes a while until all groups are quiescent. */
+/** After a start, it takes a while until all idle groups have stopped ticking and sending heartbeats (quiesced). */
 const QUIESCE_TIMEOUT_MS = 120_000;
 
 export function measureIdleCost(
@@ -38,7 +38,7 @@ export function measureIdleCost(
     const manyGroups = await measureIdleUsage(store.cluster, seconds, settleSeconds);
     const memory = [manyGroups, oneGroup].map(({ rssBytes }) => `${formatNumber(rssBytes / MIB)} MiB`);
     return [
-      goalResult('idleProcessor', manyGroups.cpuPercent, `${formatNumber(oneGroup.cpuPercent)} % with one group`),
+      goalResult('idleCpu', manyGroups.cpuPercent, `${formatNumber(oneGroup.cpuPercent)} % with one group`),
       goalResult('idleMemory', (manyGroups.rssBytes - oneGroup.rssBytes) / groups / 1_024, memory.join(' vs ')),
     ];
   });
@@ -61,7 +61,10 @@ async function measureIdleUsage(
   return { cpuPercent, rssBytes: median(cluster.pids.map(rssBytesOf)) };
 }
 
-/** Kills the node that leads the meta group, and measures the time until every group has a leader again. */
+/**
+ * Kills the node that leads the meta group (the group that stores cluster metadata), and measures the time until every
+ * group has a leader again.
+ */
 export function measureFailover({ groups }: ManyGroupsOptions, context: BenchContext): Promise<GoalResult[]> {
   const flags = ['--election-timeout-ms', String(ELECTION_TIMEOUT_MS)];
   const killAndMeasure = async (cluster: EraftCluster): Promise<GoalResult[]> => {

@@ -106,7 +106,7 @@ const describeGap = ({ gapBeforeMs, seconds, errors }: WriteImpact): string =>
 const describeP99 = ({ p99Ms, p99BeforeMs }: WriteImpact): string =>
   `${formatNumber(p99Ms)} vs ${formatNumber(p99BeforeMs)} ms`;
 
-/** Runs `event` under a steady write load, and measures write gaps and latency before and during it. */
+/** Runs `splitOrMove` under a steady write load, and measures write gaps and latency before and during it. */
 async function measureWriteImpact(
   client: Client,
   { rate, seconds }: SplitMoveOptions,

@@ -1,4 +1,6 @@
-// npm run bench:shared: measures how long the other processes wait when the owner of a shared directory is killed.
+// npm run bench:shared: several local processes can share one data directory. One of them, the *owner*, runs the node,
+// and the others call it over IPC. This measures how long their calls wait when the owner is killed and another process
+// takes over.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';

@@ -1,5 +1,5 @@
-// A child process that uses the shared directory. For each input line, a `WorkerCommand`, it prints one line with the
-// `WorkerStats` since the previous command.
+// A child process of bench:shared, which opens the same data directory as the other workers. For each input line, a
+// `WorkerCommand`, it prints one line with the `WorkerStats` since the previous command.
 import { randomBytes } from 'node:crypto';
 import { createInterface } from 'node:readline';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -11,6 +11,7 @@ export interface WorkerCommand {
 }
 
 export interface WorkerStats {
+  /** True if this process runs the node, which the other processes call over IPC. */
   readonly isOwner: boolean;
   readonly puts: number;
   /** The longest duration of a probe, which is a concurrent put and get. */

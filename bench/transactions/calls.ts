@@ -30,7 +30,7 @@ interface CallMetrics {
   readonly p50Ms: number;
   readonly p99Ms: number;
   /** The CPU time of all nodes per call, in microseconds. */
-  readonly micros: number;
+  readonly cpuMicros: number;
 }
 
 function keyIn(shard: number, name: string): string {
@@ -54,12 +54,15 @@ export async function measureThroughput(store: ShardedCluster, options: CallOpti
   return { ...goal('throughput', label, '×', 0.25, 0.4), ...ratioOf(results, 'rate', '/s') };
 }
 
-/** Reads more distinct keys than the client caches versions for. */
+/**
+ * Measures `getMany` on more distinct keys than fit in the client's cache of key versions, which speeds up cross-shard
+ * reads.
+ */
 export function measureGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
   return measureKeySetReads(store, options, 3_000, 'three keys');
 }
 
-/** Reads the same few keys repeatedly, so that the client has their versions cached. */
+/** Measures `getMany` on the same few keys repeatedly, so that the client has their versions cached. */
 export function measureRepeatedGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
   return measureKeySetReads(store, options, NODES.length, 'three recently read keys');
 }
@@ -122,7 +125,7 @@ function ratioOf(
     `${formatNumber(across[metric])} vs ${formatNumber(within[metric])}`;
   return {
     value: across[name] / within[name],
-    details: `${formatPair(name)}${unit}; node CPU ${formatPair('micros')} µs per call`,
+    details: `${formatPair(name)}${unit}; node CPU ${formatPair('cpuMicros')} µs per call`,
   };
 }
 
@@ -144,9 +147,14 @@ async function compare(
     };
     await Promise.all(Array.from({ length: callers }, (_, caller) => runCaller(caller)));
     const rate = (latenciesMs.length * 1_000) / (performance.now() - started);
-    const micros = (cpuMicrosOf(cluster.pids) - cpuBefore) / latenciesMs.length;
+    const cpuMicros = (cpuMicrosOf(cluster.pids) - cpuBefore) / latenciesMs.length;
     latenciesMs.sort((a, b) => a - b);
-    return { rate, micros, p50Ms: median(latenciesMs), p99Ms: latenciesMs[Math.floor(latenciesMs.length * 0.99)] ?? 0 };
+    return {
+      rate,
+      cpuMicros,
+      p50Ms: median(latenciesMs),
+      p99Ms: latenciesMs[Math.floor(latenciesMs.length * 0.99)] ?? 0,
+    };
   };
   for (const stride of [0, 1] as const) await measure(stride, WARM_UP_SECONDS);
   const systems = [

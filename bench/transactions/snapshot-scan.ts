@@ -1,4 +1,5 @@
-// Measures how long writes pause while a scan takes a cross-shard snapshot.
+// Measures how long writes pause while a scan takes a cross-shard snapshot: a point-in-time view of all shards, for
+// which each shard briefly blocks its writes.
 import { setTimeout as delay } from 'node:timers/promises';
 import type { BenchContext, CommonOptions } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';

@@ -1,5 +1,5 @@
-// Adapter tests that the upstream test suites do not cover: shards, large calls, expiry in the store, remote clients,
-// and ownership of the store.
+// Tests the adapters for abstract-level, Keyv and unstorage in areas that those libraries' own test suites do not
+// cover: shards, large calls, expiry in the store, remote clients, and ownership of the store.
 import assert from 'node:assert/strict';
 import { EventEmitter, on } from 'node:events';
 import Keyv from 'keyv';

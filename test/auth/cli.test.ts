@@ -1,4 +1,5 @@
-// Tests access control through the command line.
+// Tests access control through the command line. The root token is a secret in a node's configuration that grants every
+// permission. The tokens of users are stored in the cluster, as hashes.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,6 @@
-// Tests users and tokens across restarts, joins, restores and recovery.
+// Tests users and tokens across restarts, joins, restores from a backup, and unsafe recovery (making a new cluster from
+// one surviving data directory). The user list is replicated through Raft, and each node checks tokens against its own
+// copy.
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -88,6 +90,7 @@ authNodeTest('a replayed issue request does not restore a revoked token', async 
   await socket.next();
   const hash = hashToken('token');
   const issue = async (): Promise<number> => {
+    // `change` is the id by which the node recognizes a retry. The frame's group id and request id are both 1.
     socket.send(encodeJson({ type: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
     while ((await socket.next())[0] !== FRAME.usersReply);
     return await whoamiStatus(address, 'token');
@@ -123,7 +126,7 @@ for (const isSplit of [false, true]) {
       };
       await writeFile(join(dir, 'backup'), first.backup());
       const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
-      assertMentions(stdout, 2); // The key count, which excludes the system key that stores the users.
+      assertMentions(stdout, 2); // The key count, which excludes the internal key that stores the users.
       const restored = await open({ ...optionsFor('restored'), listen: await freeAddress() });
       const address = await check(restored);
       if (isSplit) await restored.cluster.split('k');

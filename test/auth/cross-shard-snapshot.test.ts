@@ -1,4 +1,5 @@
-// Tests cross-shard snapshot reads by a user that may read only some of the keys.
+// Tests cross-shard snapshot reads (reads of several shards at one point in time) by a user that may read only some of
+// the keys.
 import assert from 'node:assert/strict';
 import { authNodeTest, createUserWithToken } from '../support/access-control.js';
 

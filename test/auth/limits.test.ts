@@ -1,4 +1,5 @@
-// Tests per-user quotas, and the limits on unauthenticated clients.
+// Tests per-user quotas (limits on request rate, bytes, connections and watches), and the limits on unauthenticated
+// clients. The permission `read: ['']` covers all keys, because every key has the empty prefix.
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
@@ -106,6 +107,7 @@ authNodeTest(
 authNodeTest('a user cannot take all HTTP request slots, so an admin can still remove that user', async (node) => {
   const token = await createUserWithToken(node.store, 'eve', { read: [''] });
   const blockingRequest = 'GET /v1/kv/a?consistency=stale&timeout=60000&minRevision=1000000000';
+  // One more than the default limit of 256 concurrent HTTP requests.
   const requests = Array.from({ length: 257 }, () => node.httpRequest(token, blockingRequest));
   assert.equal((await Promise.any(requests)).status, 429);
   assert.equal((await node.httpRequest(ROOT_TOKEN, 'PUT /v1/kv/b')).status, 200);

@@ -1,4 +1,6 @@
-// Tests authentication and permissions on every protocol, with valid and invalid tokens.
+// Tests authentication and permissions on every protocol (HTTP, WebSocket, Redis and the peer port), with valid and
+// invalid tokens. `createTokens` creates one user per role. Lists such as `READERS` name the users that may perform an
+// operation.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -258,6 +260,8 @@ authNodeTest(
       longPoll: false,
     };
     const { snapshot } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));
+    // Requests that the client library would not send: a scan that reuses the read snapshot (a pinned view of the
+    // store) for a wider range, watches for other kinds of change, and direct access to the internal key of the users.
     const forged = [
       encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
       encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),

@@ -12,6 +12,7 @@ import {
 } from '../support/access-control.js';
 import { connectRaw } from '../support/http.js';
 
+/** The ways in which a user can lose access. Each key is also the name of the user to which it is applied. */
 const REVOCATIONS: Record<string, (node: AuthNode, tokenId: string) => unknown> = {
   revoked: ({ store }, id) => store.users.revoke('revoked', id),
   removed: ({ store }) => store.users.remove('removed'),

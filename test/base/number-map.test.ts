@@ -1,4 +1,4 @@
-// Compares NumberMap with the built-in Map.
+// Compares NumberMap, a hash table with integer keys, with the built-in Map.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NumberMap } from '../../ts/base/number-map.js';

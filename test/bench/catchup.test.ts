@@ -1,4 +1,5 @@
-// Runs bench:catchup end to end with little data, and checks that it measures a node that caught up.
+// Runs bench:catchup end to end with little data. That benchmark measures how long a node that has fallen behind takes
+// to catch up.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,5 @@
-// Tests the parts of bench:embedded that do not need the compared stores.
+// Tests the parts of bench:embedded that do not need the compared stores. That benchmark compares eraft with embedded
+// stores such as LMDB and RocksDB. `eraft-3` is a three-node cluster, and a turn is one iteration of the event loop.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -78,6 +79,7 @@ test('the load generator fills every key, keeps the given number of calls in fli
     close: async () => undefined,
     pids: [],
   };
+  // 50 keys with values of 7 bytes. `run` takes the number of calls in flight and the duration in seconds.
   const puts = new EmbeddedLoad(store, 'put', 50, 7);
   await puts.fill();
   assert.equal(stored.size, 50);

@@ -1,4 +1,5 @@
-// Tests the parts of bench:etcd that need neither etcd nor a cluster.
+// Tests the parts of bench:etcd, which compares eraft with etcd, that need neither etcd nor a cluster. `uws`
+// (uWebSockets.js) and `ws` (node:http with the ws package) are eraft's two HTTP backends.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
@@ -100,6 +101,7 @@ test('the idle report shows the memory of each process and their total CPU share
 });
 
 test('a gRPC message has a header and numbered fields, with a multi-byte length for a long field', () => {
+  // Fields 1 and 2 hold bytes, and field 7 is the boolean true. Their protobuf tags are 0x0a, 0x12 and 0x38.
   const message = encodeGrpcMessage(
     [
       [1, Buffer.from('key')],

@@ -1,4 +1,5 @@
-// Runs bench:failover end to end with one leader kill, and tests its report.
+// Runs bench:failover end to end with one leader kill, and tests its report. A gap is the time for which writes were
+// unavailable after a kill.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,5 @@
-// Tests how bench:hostile evaluates its goals and parses its options.
+// Tests how bench:hostile evaluates its goals and parses its options. That benchmark measures how abusive clients
+// affect the reads of a well-behaved client.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { evaluateGoals, type GetMetrics, type HostileResult, main } from '../../bench/hostile/main.js';
@@ -7,6 +8,7 @@ import { goldenFile } from '../support/golden.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const BASELINE: GetMetrics = { perSecond: 10_000, p50Ms: 0.2, p99Ms: 2, maxMs: 9, errors: 0 };
+/** A result that just meets every goal. `peakMemoryMib` has one value for each node that is still running. */
 const PASSING: HostileResult = {
   baseline: BASELINE,
   underAttack: { ...BASELINE, p99Ms: 40 },

@@ -1,4 +1,4 @@
-// Tests the parts of bench/lib that need no server.
+// Tests the parts of bench/lib, the code that the benchmarks share, that need no server.
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';

@@ -81,6 +81,10 @@ test('each Raft core workload returns a nonzero result and can be repeated', asy
   }
 });
 
+/**
+ * Returns one line of the WAL benchmark's output. The system `log` is eraft's WAL, and `bare` is the baseline: a plain
+ * loop that writes and syncs.
+ */
 const line = (system: string, operations: number, p50: number): string =>
   JSON.stringify({ round: 1, system, operations, seconds: 0.5, p50Micros: p50, p99Micros: 2 * p50 });
 

@@ -1,4 +1,5 @@
-// Tests the parts of bench:redis that do not need Redis.
+// Tests the parts of bench:redis, which compares eraft with Redis, that do not need Redis. In the name of a system,
+// `-3` means three nodes, and `-resp` means that eraft is used through the Redis protocol.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';

@@ -1,4 +1,5 @@
-// Runs bench:shards end to end with few shards and little data.
+// Runs bench:shards end to end with few shards and little data. That benchmark rates each measurement against a goal,
+// which has a target and a minimum acceptable value.
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

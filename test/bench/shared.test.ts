@@ -1,3 +1,5 @@
+// Runs bench:shared end to end. Several local processes can share a data directory: the owner runs the node, and the
+// others are its clients until one of them takes over. The case `under` kills the owner under heavy writes.
 import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';

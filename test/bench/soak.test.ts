@@ -1,4 +1,6 @@
-// Tests how the soak benchmark distinguishes growth from noise, and how it measures disk usage.
+// Tests how the soak benchmark distinguishes drift (sustained growth of memory, disk usage or latency) from noise, and
+// how it measures disk usage. The benchmark divides a long run into periods, and each period adds one value to every
+// series.
 
 import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -132,6 +134,7 @@ test('disk usage counts the allocated bytes of all subdirectories', () => {
 });
 
 test('when a monitored process has exited, the error names it', () => {
+  // No process has this id: Linux allows at most 2^22.
   const monitor = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
   monitor.stop();
   assert.throws(() => monitor.takeMedians(), /replica 2\b.*\b4194305\b/);

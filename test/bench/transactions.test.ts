@@ -1,4 +1,4 @@
-// Runs bench:transactions end to end with few callers and shards.
+// Runs bench:transactions, which measures operations that span several shards, end to end with few callers and shards.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,4 +1,6 @@
-// Checks that facts which are written in two places agree: error codes, advice and limits.
+// Checks that facts which are written in two places agree: error codes, advice and limits. The columns of
+// docs/errors.md are: code, wire number (the code in the binary protocol), retryable, outcome (whether a failed write
+// may have been applied), meaning and remedy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';
@@ -50,9 +52,9 @@ test('the advice that the CLI prints matches docs/errors.md', () => {
 });
 
 test('wire numbers are unique, and no error with an unknown outcome is retryable', () => {
-  const definition = Object.values(ERRORS);
-  assert.equal(new Set(definition.map((error) => error.wire)).size, definition.length);
-  for (const error of definition) assert.ok(!(error.retryable && (error.outcome as string) === 'unknown'));
+  const definitions = Object.values(ERRORS);
+  assert.equal(new Set(definitions.map((error) => error.wire)).size, definitions.length);
+  for (const error of definitions) assert.ok(!(error.retryable && (error.outcome as string) === 'unknown'));
 });
 
 /** Evaluates an integer literal or a product of them, such as `16_384` or `4 * 1024`. */

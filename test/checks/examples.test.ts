@@ -9,6 +9,7 @@ import { promisify } from 'node:util';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 import { codeBlocks, docstringExamples } from './code-blocks.js';
 
+/** Declarations that are added to an example unless it declares the name itself. */
 type Prelude = readonly (readonly [name: string, declaration: string])[];
 
 /** Declarations for examples that use `kv` or `store` without creating them. */

@@ -14,6 +14,7 @@ interface TestReference {
 /** Returns the rows of all tables, each with its guarantee and the tests that it cites. */
 function guaranteeRows(): { readonly guarantee: string; readonly tests: readonly TestReference[] }[] {
   const lines = readText('docs/guarantees.md').split('\n');
+  // Skips the header rows, which begin with "Promise" or "Fault".
   const cells = lines.filter((line) => /^\| (?!Promise|Fault)/.test(line)).map((line) => line.split('|').slice(1, -1));
   return cells.map((row) => ({
     guarantee: row[0]?.trim() ?? '',

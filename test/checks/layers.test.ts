@@ -212,6 +212,7 @@ test('importing eraft statically loads no package except flatbuffers, and does n
   const reached = new Set(['ts/index.ts']);
   for (const file of reached) {
     if (!imports.has(file)) continue;
+    // Dynamic imports are removed from the text, because they load nothing at startup.
     for (const { specifier, typeOnly } of importsOf(readText(file).replaceAll(/\bimport\(/g, '('))) {
       if (!typeOnly) reached.add(resolveImport(file, specifier) ?? specifier);
     }

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { listFiles, readText } from '../support/sources.js';
 
+/** Captures the text after `Tested:`, including its indented continuation lines. */
 const TESTED_LINE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
 
 test('every test file that a SAFETY comment cites exists', () => {

@@ -1,3 +1,4 @@
+// Checks that the GitHub Actions workflows are valid, and that the npm scripts which they run exist.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';

@@ -11,6 +11,7 @@ import { assertMentions } from '../support/messages.js';
 const assertGolden = goldenFile(import.meta.url);
 const program = buildProgram(PROCESS_IO, () => undefined);
 
+/** Returns `argv` as the parser receives it: the command, its options, `--`, and then the operands. */
 function separated(...argv: string[]): string {
   return separateOptionsFromOperands(program, argv).join(' ');
 }

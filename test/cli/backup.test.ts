@@ -1,4 +1,5 @@
-// Tests the backup, inspect, restore and snapshot commands against real processes and files.
+// Tests the backup, inspect, restore and snapshot commands against real processes and files. The tests share one
+// cluster with 501 keys, and later tests read the backup file that an earlier one writes.
 import assert from 'node:assert/strict';
 import {
   cpSync,
@@ -28,6 +29,7 @@ const assertGolden = goldenFile(import.meta.url);
 const tempDir = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
 const backupFile = join(tempDir, 'backup.snap');
 let cluster: ProcessCluster;
+/** The revision of the last write before the backup. */
 let revision = 0;
 
 const decodeText = (bytes: Uint8Array | undefined): string | undefined =>

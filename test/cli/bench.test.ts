@@ -1,4 +1,5 @@
-// Unit tests for the parts of `eraft bench` that do not need a cluster.
+// Unit tests for the parts of `eraft bench` that do not need a cluster. In a closed loop (`rate: 0`), each completed
+// operation starts the next one. In an open loop, operations start on a fixed schedule.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -62,7 +63,9 @@ test('the zipf distribution draws the first keys most often', () => {
   assert.ok((top?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
 });
 
-/** Returns a fake store whose puts stay pending until the test resolves them. */
+/**
+ * Returns a fake store whose puts stay pending until the test resolves them. `started` resolves once a put is pending.
+ */
 function manualStore(): {
   readonly store: KeyValue;
   readonly pending: (() => void)[];

@@ -1,4 +1,5 @@
-// Tests the CLI against a local cluster of three processes, as `npm start` runs it.
+// Tests the CLI against a local cluster of three processes, as `npm start` runs it. The supervisor is the `eraft
+// cluster` process, which starts the nodes and restarts them if they die. The tests depend on their order.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';

@@ -20,6 +20,7 @@ const assertGolden = goldenFile(import.meta.url);
 const tempDir = mkdtempSync(join(tmpdir(), 'eraft-config-'));
 after(() => rmSync(tempDir, { recursive: true, force: true }));
 
+/** Writes a temporary file, and returns its path. */
 function file(name: string, text: string): string {
   const path = join(tempDir, name);
   writeFileSync(path, text);

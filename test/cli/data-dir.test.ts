@@ -1,4 +1,5 @@
-// Tests that an unusable data directory causes exit code 3 and an error with a cause, advice and outcome.
+// Tests that an unusable data directory causes exit code 3 and an error with a cause, advice and an outcome (whether
+// the command changed anything).
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,5 @@
-// Tests that a flood of one log message does not suppress other messages, especially audit lines.
+// Tests that a flood of one log message does not suppress other messages, especially audit lines (the record of
+// administrative actions). Messages that differ only in their numbers count as repeats.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
@@ -6,6 +7,10 @@ import { KINDS_MAX, LogRateLimiter, WINDOW_MS } from '../../ts/cli/log-rate-limi
 import { LogWriter } from '../../ts/cli/log-writer.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
+/**
+ * Returns a limiter that allows each message once per window. `lines` receives each logged message with the number of
+ * repeats that were suppressed before it.
+ */
 function createLimiter(): { time: VirtualTime; limiter: LogRateLimiter<string>; lines: unknown[][] } {
   const time = new VirtualTime();
   const lines: unknown[][] = [];
@@ -46,7 +51,10 @@ test('an audit line is buffered even when the buffer for other lines is full', (
   assert.ok(writer.takeQueued().endsWith('audit\n'));
 });
 
-/** Runs `program` in a child process that has a `logger`, and returns the lines that it logged. */
+/**
+ * Runs `program` in a child process, and returns the lines that it logged. The program can use a `logger` that has the
+ * level `warn` and allows each message three times per window.
+ */
 function logLinesOf(format: string, program: string): string[] {
   const prelude = `import { openLogger } from '${new URL('../../ts/cli/logging.js', import.meta.url)}';
     const logger = openLogger('warn', '${format}', { node: 1 }, 3);`;

@@ -21,6 +21,7 @@ test('dropped lines are counted, and a notice marks the gap in the output', () =
   );
   const line = `${'x'.repeat(1023)}\n`;
   writer.write('first\n');
+  // While the first write is pending, the buffer of 1 MiB holds 1024 of these lines.
   for (let i = 0; i < 1030; i++) writer.write(line);
   assert.equal(writer.dropped, 6);
   callbacks.shift()?.(); // The first write completes, as if the reader had resumed.

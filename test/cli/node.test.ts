@@ -18,6 +18,7 @@ test('a single node grows to three and a lost node is replaced, without losing a
     const port = (i: number): number => ports[i] ?? 0;
     const endpoints = [0, 1, 2, 3].map((i) => `127.0.0.1:${port(i)}`);
     const [firstEndpoint = ''] = endpoints;
+    // Starts node `i + 1`. The first four ports are the client ports, and the others are the peer ports.
     const start = (i: number): Promise<ServerProcess> =>
       ServerProcess.start(join(dir, `${i}`), port(i), port(4 + i), ...(i === 0 ? [] : ['--join', firstEndpoint]));
     const node1 = await start(0);

@@ -1,4 +1,5 @@
-// Tests that the default for busy polling in `eraft serve` depends on the available CPUs.
+// Tests that the default for busy polling in `eraft serve` depends on the available CPUs. With busy polling, a thread
+// spins for up to `pollMicros` before it sleeps, which lowers latency but costs CPU time.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';

@@ -1,4 +1,5 @@
-// Tests unsafe recovery with `eraft recover`, after a quorum is lost permanently and one data directory remains.
+// Tests unsafe recovery with `eraft recover`, which makes a new cluster from one remaining data directory after a
+// quorum is lost permanently. It keeps the old data in the subdirectory `before-recovery`.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -98,6 +99,7 @@ test(
       while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
       assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
       assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
+      // Recovery skips 2^32 revisions, so that none that the old cluster used is reused.
       assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
 
       const oldMember = await startMember(2, join(tempDir, 'old-disk'));
@@ -116,6 +118,7 @@ test(
       await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
       // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
+      // The node in dir(3) has joined with the id 5.
       await newClient.cluster.remove(5);
       await last.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
       await Promise.all([last.stop(), first.stop()]);
@@ -156,6 +159,7 @@ test(
     withTempDir(async (tempDir) => {
       const origin = join(tempDir, 'origin');
       await createFilledStore(origin);
+      // Recovery creates these paths in this order. It is killed as soon as the path exists.
       for (const killAtPath of [
         'recovering',
         'recovering/restoring',

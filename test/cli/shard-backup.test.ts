@@ -1,4 +1,5 @@
-// Tests backup, restore and unsafe recovery of a cluster with four shards.
+// Tests backup, restore and unsafe recovery (making a new cluster from one surviving data directory) of a cluster with
+// four shards. The shards start at the keys '', '9', 'i' and 'r'.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -52,8 +53,8 @@ test(
   'a cluster with four shards keeps all keys through backup and restore, and through recovery from one node',
   { timeout: 180_000 },
   () =>
-    withTempDir(async (directory) => {
-      const [dir, file, truncated] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(directory, name)) as [
+    withTempDir(async (tempDir) => {
+      const [dir, file, truncated] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(tempDir, name)) as [
         string,
         string,
         string,
@@ -72,7 +73,7 @@ test(
 
       const [first, second] = snapshots.map(({ bytes }) => bytes);
       writeFileSync(truncated, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
-      const refused = await eraft(['restore', truncated, '--data-dir', join(directory, 'never')]);
+      const refused = await eraft(['restore', truncated, '--data-dir', join(tempDir, 'never')]);
       assert.equal(refused.code, EXIT.environment, refused.stdout);
       assertMentions(refused.stderr, '"i"');
       assertGolden('restore of an incomplete backup', refused.stderr);
@@ -81,10 +82,11 @@ test(
         cellsOf((await eraft(['inspect', truncated])).stdout, /"i"/).join(' | '),
       );
 
-      const restored = await eraft(['restore', file, '--data-dir', join(directory, 'restored')]);
+      const restored = await eraft(['restore', file, '--data-dir', join(tempDir, 'restored')]);
       assert.equal(restored.code, EXIT.ok, restored.stderr);
-      const store = await Store.open({ dir: join(directory, 'restored') });
+      const store = await Store.open({ dir: join(tempDir, 'restored') });
       assert.equal(await keysOf(store), KEYS.join(''));
+      // A restore skips 2^32 revisions, so that none that the old cluster used is reused.
       assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
       await store.close();
 
@@ -106,6 +108,7 @@ test(
   { timeout: 180_000 },
   () =>
     withTempDir(async (dir) => {
+      // The start key of the one shard that has no replica on node 1.
       let missingStart = '';
       await withShards(dir, 4, async (endpoints) => {
         const client = await Client.connect(endpoints.split(','));
@@ -124,16 +127,16 @@ test(
         }
         await client.close();
       });
-      const directory = join(dir, 'node-1');
-      const refused = await eraft(['recover', '--data-dir', directory, '--yes']);
+      const dataDir = join(dir, 'node-1');
+      const refused = await eraft(['recover', '--data-dir', dataDir, '--yes']);
       assert.equal(refused.code, EXIT.usage, refused.stdout);
       assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));
       // The missing shard differs between runs, and the first and the last one are described differently.
-      const dryRun = await eraft(['recover', '--data-dir', directory, '--dry-run', '--json']);
+      const dryRun = await eraft(['recover', '--data-dir', dataDir, '--dry-run', '--json']);
       const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
       assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
       assertMentions(refused.stderr, ...problems);
-      const forced = await eraft(['recover', '--data-dir', directory, '--yes', '--force']);
+      const forced = await eraft(['recover', '--data-dir', dataDir, '--yes', '--force']);
       assert.equal(forced.code, EXIT.ok, forced.stderr);
       const [server, client] = await startFirstNode(dir);
       const remainingKeys = KEYS.filter((key) => !isInShard(missingStart, key));

@@ -1,4 +1,5 @@
-// Tests the shard commands against a cluster that `eraft cluster` starts.
+// Tests the shard commands against a cluster that `eraft cluster` starts. `move` pins a shard to the given nodes,
+// `lead` sets its preferred leader, and `release` returns it to automatic placement.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -16,6 +17,7 @@ import { Supervisor } from './supervisor.js';
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardList {
+  /** The version of the shard layout. `--at` selects an earlier version. */
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 }

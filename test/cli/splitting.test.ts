@@ -38,6 +38,7 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
 
   const keys = ['apples', 'pears'].flatMap((prefix) => Array.from({ length: 80 }, (_, i) => `${prefix}/${i}`));
   await Promise.all(keys.map((key) => client.put(key, new Uint8Array(8_192))));
+  // Keep writing until the log reports a split by size.
   for (let count = 1; !/ from=2 +by=size/.test(supervisor.output); count++)
     assert.equal((await client.increment('writes')).value, count);
   for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);

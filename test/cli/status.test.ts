@@ -1,4 +1,6 @@
-// Tests the output of `eraft status`.
+// Tests the output of `eraft status`, which merges the cluster statuses that several nodes report. An uninitialized
+// node has not yet voted or acknowledged an entry. The role `identityMismatch` means that a node's data directory is
+// not the one that the cluster recorded for its id, for example because it was wiped.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -73,8 +75,8 @@ test('the node that still has the data is shown, even if most other nodes were w
 test('status shows an uninitialized node while the cluster has not formed', { timeout: 60_000 }, () =>
   withTempDir(async (dir) => {
     const server = await Server.listen();
-    const [ownPort, otherCluster] = [await freePort(), await freePort()];
-    const peers = { 1: `127.0.0.1:${ownPort}`, 2: `127.0.0.1:${otherCluster}` };
+    const [ownPort, absentPeerPort] = [await freePort(), await freePort()];
+    const peers = { 1: `127.0.0.1:${ownPort}`, 2: `127.0.0.1:${absentPeerPort}` };
     const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
     try {
       server.serve(replica);

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 
-/** Runs `eraft cluster` as a child process and collects its output. */
+/** Runs `eraft cluster`, which starts and supervises a local cluster, as a child process and collects its output. */
 export class Supervisor {
   readonly child: ChildProcess;
   /** Standard output and standard error, interleaved. */

@@ -1,4 +1,5 @@
-// Tests the CLI without a cluster: help, usage errors, exit codes and error output.
+// Tests the CLI without a cluster: help, usage errors, exit codes and error output. The last line of an error gives its
+// outcome: whether a write is known not to have been applied.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';

@@ -1,4 +1,6 @@
 // Tests the client over real sockets: the handshake, connection errors, and nodes that violate the protocol.
+//
+// A client opens a connection with a hello frame, and the node responds with a welcome frame.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { getEventListeners, once } from 'node:events';
@@ -52,6 +54,7 @@ test('after a malformed response the client reconnects and the pending call comp
   server.intercept = (frame, socket) => {
     const invalid = garbage.pop();
     if (invalid === undefined) return false;
+    // The 25-byte frame is the write reply. Give it the request's id (at offset 8), so that the client parses its body.
     if (Buffer.isBuffer(invalid) && invalid.length === 25) invalid.writeUInt32LE(readFrameHeader(frame).request, 8);
     socket.send(invalid);
     return true;
@@ -215,15 +218,15 @@ test('calls with the same signal share one abort listener, which is removed when
 
 test('an HTTP 403 response fails connect() immediately with the reason from the server', async () => {
   const reason = 'this server refuses the host name db.internal';
-  const server = createServer((socket) => {
+  const httpServer = createServer((socket) => {
     socket.on('error', () => undefined);
     socket.write(`HTTP/1.1 403 Forbidden\r\nContent-Length: ${reason.length}\r\n\r\n`);
     socket.once('data', () => socket.end(reason)); // The body arrives after the headers.
   });
-  server.listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  toClose.push({ close: async () => server.close() });
-  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  httpServer.listen(0, '127.0.0.1');
+  await once(httpServer, 'listening');
+  toClose.push({ close: async () => httpServer.close() });
+  const address = `127.0.0.1:${(httpServer.address() as AddressInfo).port}`;
   const error = { code: 'ERAFT_CONFIG', message: `${address}: ${reason}` };
   await assert.rejects(Client.connect(address, { timeoutMs: 1_000_000 }), error);
 });

@@ -15,6 +15,7 @@ import { CLUSTER_ID, welcomeFrom } from './fake-node.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const noop = (): void => undefined;
+/** An endpoint serves the client's cluster, serves another cluster, refuses connections, or never responds. */
 type EndpointState = 'ours' | 'other' | 'refuses' | 'silent';
 
 /** Creates a client with two endpoints and starts a watch. */
@@ -39,6 +40,7 @@ async function clientWithWatch() {
   await clock.advance(10);
   const client = await connecting;
   const errors: EraftError[] = [];
+  // This cursor is the start of the change log of shard 1, for all keys.
   const changes = client.watch({ cursor: `${CLUSTER_ID}~~1.0..`, initial: true })[Symbol.asyncIterator]();
   changes.next().catch((error) => errors.push(error));
   /** Breaks the connection, puts the endpoints into `states`, and advances the clock by `ms`. */

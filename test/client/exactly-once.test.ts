@@ -83,6 +83,7 @@ async function run(seed: number): Promise<void> {
   assert.equal(clock.timerCount, 0);
 }
 
+/** Checks the reported outcome of each write against the commands that the model has applied. */
 function checkOutcomes(
   writes: readonly IssuedWrite[],
   applied: readonly { readonly key: string; readonly revision: number }[],

@@ -1,4 +1,6 @@
 // Tests which node the client connects to after connection failures and leader changes. Uses real sockets.
+//
+// Fake nodes that share a `GroupModel`, an in-memory model of one Raft group, act as one cluster.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
@@ -15,6 +17,7 @@ test('after a connection breaks, the client reconnects and each write is applied
   const client = await connect(server.address);
   let frames = 0;
   server.intercept = (frame, socket) => {
+    // Every third write breaks the connection.
     if (readFrameHeader(frame).kind !== FRAME.write || ++frames % 3 !== 0) return false;
     if (frames % 2 === 0) server.model.handle(frame); // The write is applied, but its response is lost.
     socket.terminate();
@@ -117,13 +120,14 @@ test('the client moves to another node when its node has no leader', async () =>
   const model = new GroupModel();
   const nodes = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect(
-    nodes.map((one) => one.address),
+    nodes.map(({ address }) => address),
     { timeoutMs: 20_000 },
   );
   const [partitioned, healthy] = nodes.sort((a, b) => b.sockets.size - a.sockets.size);
   assert.ok(partitioned && healthy);
   // The node holds writes while it waits for a leader.
   partitioned.intercept = (frame) => readFrameHeader(frame).kind === FRAME.write;
+  // Id 0 means that there is no leader.
   partitioned.announceLeader({ id: 0, address: '' });
   await client.put('k', 'v');
   assert.equal(healthy.sockets.size, 1);

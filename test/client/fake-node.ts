@@ -1,4 +1,5 @@
-// A fake node that serves the in-memory model over a real WebSocket. Tests can make it misbehave.
+// A fake node that serves `GroupModel`, an in-memory model of one Raft group, over a real WebSocket. Tests can make it
+// misbehave. A client opens a connection with a hello frame, and the node responds with a welcome frame.
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { type WebSocket, WebSocketServer } from 'ws';
@@ -80,6 +81,7 @@ export class FakeNode {
     }
   }
 
+  /** Sends the leader and `endpoints`, a comma-separated list of the nodes' addresses, to every client. */
   announceLeader(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {
     for (const socket of this.sockets)
       socket.send(encodeLeader({ id: leader.id, address: leader.address }, endpoints, 1));

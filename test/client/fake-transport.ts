@@ -1,4 +1,5 @@
-// A fake client transport in front of an in-memory model. A test decides what happens to each frame.
+// A fake client transport in front of an in-memory model of the cluster. A test decides what happens to each frame, and
+// when the connection goes up or down.
 import type { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { ClientTransport, TransportEvents, TransportLimits } from '../../ts/client/client-transport.js';
@@ -37,13 +38,17 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
   limits: TransportLimits = TEST_LIMITS;
   /** Copies of all frames that the client has sent. */
   readonly sent: Buffer[] = [];
+  /** The leaders that the client has asked to connect to. Id 0 records a `reportNoLeader` call. */
   readonly followedLeaders: { id: number; address: string }[] = [];
   readonly failures: EraftError[] = [];
   closed = false;
   isUp = false;
+  /** The number of operations that currently require the connection to stay on its node. */
   pinCount = 0;
+  /** Chooses the action for each frame. `index` is the frame's position in `sent`. */
   actionFor: (frame: Buffer, index: number) => FrameAction = () => 'respond';
   #events: TransportEvents | undefined;
+  /** Counts connections, so that a response for an earlier connection is dropped. */
   #connectionEpoch = 0;
 
   constructor(model: M) {

@@ -1,5 +1,8 @@
 // Tests which node receives a client's frames when shards have different leaders. Runs in virtual time, without
 // sockets.
+//
+// A client has one main connection, and opens an extra leader connection to each other node that leads a shard that it
+// uses.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -36,6 +39,7 @@ async function connected() {
       events.onMessage(encodeWelcome(welcomeFrom(id)), true);
     });
     const send = (frame: Uint8Array): void => {
+      // Byte 0 of a frame is its kind, and byte 8 is the low byte of its request id.
       if (frame[0] !== FRAME.hello) sent.push(`${id}:${frame[8]}`);
     };
     return {

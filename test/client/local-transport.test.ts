@@ -1,3 +1,4 @@
+// Tests the transport through which an embedded store calls the node in its own process.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';

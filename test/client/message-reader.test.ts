@@ -7,6 +7,7 @@ import { runInNewContext } from 'node:vm';
 import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/transport/message-reader.js';
 import { fc } from '../support/fast-check.js';
 
+/** A recorded callback of the reader. 'goodbye' stands for a close frame, with its status code. */
 type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
 
 const BYTES_MAX = 300_000;
@@ -106,6 +107,7 @@ test('a stream that arrives one byte at a time yields the sent messages', () => 
 const firstFragment = (bytes: number): Buffer => frame(OPCODE.binary, new Uint8Array(bytes), false);
 const continuation = (bytes: number, final = true): Buffer => frame(OPCODE.continuation, new Uint8Array(bytes), final);
 
+/** Invalid frames, each with its close code: 1002 protocol error, 1007 invalid text, 1009 too large (RFC 6455). */
 const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masked', Buffer.of(0x82, 0x81, 1, 2, 3, 4, 5), 1002],
   ['masked frame with a 16-bit length', Buffer.of(0x82, 0xfe, 0, 200), 1002],

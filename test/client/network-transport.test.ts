@@ -75,8 +75,9 @@ test('a member list from a node without a leader does not remove known endpoints
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
   );
+  // The second argument says whether the list is complete.
   transport.updateEndpoints('new:4,new:5,new:6', true);
-  transport.updateEndpoints('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
+  transport.updateEndpoints('new:4', false); // Incomplete: its sender has restarted and is partitioned.
   transport.open(NO_EVENTS);
   await clock.advance(10_000);
   assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));

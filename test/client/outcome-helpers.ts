@@ -1,9 +1,13 @@
-// Helpers for tests that check the outcome of a failed call.
+// Helpers for tests that check how a call fails. The outcome of a failed write is `not-applied` if it certainly had no
+// effect, and otherwise `unknown`.
 import assert from 'node:assert/strict';
 import { EraftError } from '../../ts/base/errors.js';
 import { createFixture, type Fixture, type Tracked } from './fake-transport.js';
 
-/** Creates a client that already has a session, so that the next frame is the first batch of the test. */
+/**
+ * Creates a client that has already registered its session (which deduplicates retried writes), so that the next frame
+ * carries the test's first write.
+ */
 export async function fixtureWithSession(): Promise<Fixture> {
   const fixture = createFixture();
   void fixture.kv.put('first', '');

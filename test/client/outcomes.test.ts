@@ -1,4 +1,8 @@
 // Tests that the reported outcome of a write is correct after timeouts, aborts, rejections and expired sessions.
+//
+// The outcome of a failed write is `not-applied` if it certainly had no effect, and otherwise `unknown`. A batch is the
+// commands that a client sends in one turn (one iteration of the event loop). A session numbers the batches, so that a
+// retried batch is applied once. `model` is an in-memory stand-in for the cluster, behind a fake transport.
 import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { test } from 'node:test';
@@ -60,14 +64,14 @@ test('writes after an abandoned sequence number move to a new session and are ap
   const second = track(kv.put('b', '2'));
   await clock.endTurn();
   assert.equal(transport.sent.length, 2, 'both batches must be in flight');
-  const [, late] = transport.sent;
+  const [, secondBatch] = transport.sent;
   await clock.advance(5);
   assert.deepEqual(errorSummary(first), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
   transport.actionFor = () => 'respond';
   await clock.advance(100);
   assert.equal(second.state, 'fulfilled');
-  assert.ok(late);
-  model.handle(late); // The request from the old session arrives late.
+  assert.ok(secondBatch);
+  model.handle(secondBatch); // The request from the old session arrives late.
   assert.deepEqual(
     model.applied.map((a) => [a.key, a.value]),
     [['b', '2']],
@@ -207,6 +211,7 @@ test('if stored results were discarded, a put returns its revision and other wri
       1,
       request,
       0,
+      // Status 3 is BATCH_STATUS.resultsDiscarded.
       buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 }),
     ),
   );
@@ -280,6 +285,7 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const swap = track(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
   await clock.runUntilIdle();
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
+  // The put succeeded, and the condition failed (status 1). The flags are PRESENT, IS_CONDITION and VALUE_OMITTED.
   const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
   transport.deliver(
     encodeFrame(
@@ -297,9 +303,9 @@ test('a failed transaction whose entries did not fit in the response is retried 
   assert.deepEqual(
     decodeCommands(frameBody(retryFrame)).map((c) => [c.kind, c.number]),
     [
-      [6, 0],
-      [16, 7],
-      [1, 0],
+      [6, 0], // COMMAND.transact
+      [16, 7], // COMMAND.revisionIs
+      [1, 0], // COMMAND.put
     ],
   );
   assert.equal(

@@ -1,4 +1,7 @@
 // Tests point reads: batching, decoding, retries and timeouts.
+//
+// The reads of one turn (one iteration of the event loop) are sent together as a batch. `model` is an in-memory
+// stand-in for the cluster, behind a fake transport.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';

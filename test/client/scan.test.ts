@@ -1,4 +1,7 @@
 // Tests scans: ranges, pages and read snapshots.
+//
+// A read snapshot is a fixed view of a node's data, from which a scan can read all its pages. `model` is an in-memory
+// stand-in for the cluster, behind a fake transport.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareBytes } from '../../ts/base/bytes.js';
@@ -213,6 +216,7 @@ test('modifying a returned key does not change the position of the scan', async 
 });
 
 test('a scan of a random range over random keys matches the same range of a sorted array', async () => {
+  // Keys use only the bytes 0, 1, 2 and 255, so that they often share prefixes and meet the bounds.
   const key = fc
     .uint8Array({ minLength: 1, maxLength: 3, max: 3 })
     .map((k) => k.map((byte) => (byte === 3 ? 255 : byte)));
@@ -226,11 +230,11 @@ test('a scan of a random range over random keys matches the same range of a sort
     fc.boolean(),
     fc.option(fc.nat(10), { nil: undefined }),
     fc.integer({ min: 1, max: 4 }),
-    async (keys, bounds, reverse, limit, page) => {
+    async (keys, bounds, reverse, limit, pageEntriesMax) => {
       const fixture = createFixture();
       for (const k of keys) void fixture.kv.put(k, '');
       await fixture.clock.runUntilIdle();
-      fixture.model.pageEntriesMax = page;
+      fixture.model.pageEntriesMax = pageEntriesMax;
       const { gte, gt, lt, lte, prefix } = bounds;
       const expected = keys
         .filter((k) => gte === undefined || compareBytes(k, gte) >= 0)

@@ -1,4 +1,5 @@
-// Tests how the send window limits the bytes in flight to fast and slow clusters.
+// Tests the send window, the client's congestion control for writes. It limits the bytes in flight, and shrinks when
+// the cluster is slow or rejects requests.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../ts/base/limits.js';

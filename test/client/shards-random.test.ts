@@ -1,9 +1,9 @@
 // Randomized test of write ordering and exactly-once application while shards split.
 //
 // The faults are those of exactly-once.test.ts: lost requests and responses, delayed requests, and rejections with the
-// outcome "not applied" or "unknown". In addition, shards split continually, and the node may return a stale shard map.
-// At the end, all delayed requests are delivered. The combined log of all groups then shows, for each key, how often
-// and in which order its writes were applied.
+// outcome "not applied" or "unknown". In addition, shards split continually, and the node may return a stale shard map
+// (the key range of each shard). At the end, all delayed requests are delivered. The combined log of all groups then
+// shows, for each key, how often and in which order its writes were applied.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -27,8 +27,8 @@ const UNKNOWN_OUTCOME_CODES = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as cons
 const STATIC_KEYS = ['a', 'c', 'e', 'g', 'i'];
 const KEYS = ['b0', 'b1', 'd0', 'd1', 'f0', 'f1', 'h0', 'h1', 'j0', 'j1'];
 /**
- * A deleteRange uses its write id times this step as its limit. The request to each shard carries the remaining limit,
- * which still rounds up to the id.
+ * A deleteRange has no value that could hold its write id, so the id is encoded in its limit, as id * LIMIT_STEP. The
+ * client subtracts the keys deleted so far before it visits the next shard, so `writeIdOf` rounds up.
  */
 const LIMIT_STEP = 1_000_000;
 
@@ -39,6 +39,7 @@ interface IssuedWrite {
   touches(key: string): boolean;
 }
 
+/** One run of the test: a client that issues random writes and scans while faults are injected. */
 class RandomRun {
   readonly fixture: Fixture<FakeCluster>;
   readonly issued: IssuedWrite[] = [];
@@ -178,6 +179,7 @@ function appliedTo(key: string, applied: readonly AppliedCommand[]): AppliedComm
   const carriesWriteId = ({ kind }: AppliedCommand): boolean => kind === COMMAND.append || kind === COMMAND.deleteRange;
   return applied.filter((command) => {
     if (!carriesWriteId(command)) return false;
+    // In a deleteRange command, `key` is the start of the range and `value` is its end.
     return command.kind === COMMAND.append ? command.key === key : command.key <= key && key < command.value;
   });
 }

@@ -1,10 +1,12 @@
 // Tests scans and range deletions that span several shards.
+//
+// The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ScanOptions } from '../../ts/client/key-value.js';
 import { decodeBatchSummary } from '../../ts/proto/command-batch.js';
-import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
 import { track } from './fake-transport.js';
@@ -153,9 +155,10 @@ test('writes that are queued after a deleteRange keep their order when their sha
 test('a deleteRange that fails after deleting from some shards has an unknown outcome', async () => {
   const fixture = await createShardedFixture(KEYS, 'm');
   await runUntilSettled(fixture, fixture.kv.put('z', '')); // Loads the shard map and opens a session.
-  const last = fixture.model.groupOf('m');
+  const lastGroup = fixture.model.groupOf('m');
   fixture.transport.actionFor = (frame) => {
-    const isBatch = frame.readUInt32LE(4) === last && decodeBatchSummary(frameBody(frame)).session > 0;
+    // Session 0 marks the request that registers a session, which must succeed.
+    const isBatch = readFrameHeader(frame).group === lastGroup && decodeBatchSummary(frameBody(frame)).session > 0;
     return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
@@ -168,7 +171,7 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
     'the first shard had no keys left to delete',
   );
   fixture.transport.actionFor = (frame) =>
-    frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond';
+    readFrameHeader(frame).group === lastGroup ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond';
   const timedOut = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: '' }));
   assert.deepEqual(errorSummary(timedOut), ['ERAFT_TIMEOUT', 'unknown', false]);
   fixture.transport.actionFor = () => 'respond';

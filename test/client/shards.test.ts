@@ -1,4 +1,8 @@
 // Tests writes and point reads of one client while shards split.
+//
+// The client routes requests with its shard map, a cache of each shard's key range. One Raft group serves each shard.
+// After a split the map is stale, and the client refreshes it when a shard rejects a misrouted request. The client has
+// one session per group, which deduplicates retried writes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -96,6 +100,7 @@ test('after a split, a write waits for earlier writes to the same key, but write
 
 test('a stale shard map is requested again with backoff until the call times out', async () => {
   const fixture = await createShardedFixture(['z'], 'm');
+  // The cluster returns an outdated shard map, from before the split.
   fixture.model.shardMapLag = 9;
   const put = track(fixture.kv.put('z', '', { timeoutMs: 2_000 }));
   const get = track(fixture.kv.get('z', { timeoutMs: 2_000 }));
@@ -116,7 +121,7 @@ test('a group without a quorum does not block requests to other groups', async (
   const fixture = await createShardedFixture([], 'm');
   await runUntilSettled(fixture, Promise.all([fixture.kv.put('a', ''), fixture.kv.put('z', '')]));
   const stalledGroup = fixture.model.groupOf('z');
-  fixture.transport.actionFor = (frame) => (frame.readUInt32LE(4) === stalledGroup ? 'hold' : 'respond');
+  fixture.transport.actionFor = (frame) => (readFrameHeader(frame).group === stalledGroup ? 'hold' : 'respond');
   for (let i = 0; i < 20; i++) {
     void track(fixture.kv.put('z', ''));
     void track(fixture.kv.get('z'));

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import type { Client, Condition, Entry, KeyValue, Operation, TransactionResult, WriteResult } from '../../ts/client.js';
 
 type Raw = Uint8Array<ArrayBuffer>;
+/** `true` if A and B are exactly the same type, and not merely assignable to each other. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 
 function assertSameType<A, B>(_: Same<A, B>): void {}

@@ -1,5 +1,8 @@
 // Tests the WebSocket client against servers that reject the handshake, violate the protocol, stop reading or never
 // close.
+//
+// Frames are written as raw bytes (RFC 6455, §5.2). The first byte is 0x82 for a binary message, 0x88 for a close frame
+// and 0x89 for a ping.
 import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
@@ -19,7 +22,7 @@ const assertGolden = goldenFile(import.meta.url);
 
 afterEach(closeAll);
 
-const BAD_HANDSHAKES: readonly [name: string, answer: (request: string) => string][] = [
+const BAD_HANDSHAKES: readonly [name: string, response: (request: string) => string][] = [
   ['status 404', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
   ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n'],
   ['not HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n'],
@@ -127,6 +130,7 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
   raw.socket?.resume();
   const expected = Buffer.concat(
     sent.map((message) => {
+      // The header of a masked binary frame, with a 64-bit or 16-bit length and a masking key of zeros.
       const header = message.length > 65_535 ? Buffer.alloc(14) : Buffer.alloc(8);
       header[0] = 0x82;
       header[1] = 0x80 | (header.length === 14 ? 127 : 126);
@@ -134,12 +138,12 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
       return Buffer.concat([header, message]);
     }),
   );
-  const request = raw.received.indexOf('\r\n\r\n') + 4;
-  assert.equal(before, request);
-  await waitUntil('all queued messages', () => raw.received.length >= request + expected.length);
-  assert.ok(raw.received.subarray(request, request + expected.length).equals(expected));
+  const requestBytes = raw.received.indexOf('\r\n\r\n') + 4;
+  assert.equal(before, requestBytes);
+  await waitUntil('all queued messages', () => raw.received.length >= requestBytes + expected.length);
+  assert.ok(raw.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
   await new Promise((resolve) => setTimeout(resolve, 20));
-  assert.equal(raw.received.length, request + expected.length);
+  assert.equal(raw.received.length, requestBytes + expected.length);
 });
 
 test('a disconnect without a close frame is reported once', async () => {

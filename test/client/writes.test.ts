@@ -1,4 +1,8 @@
 // Tests how the write methods encode their commands into batches, and how they decode the results.
+//
+// A batch is the commands that a client sends in one turn (one iteration of the event loop). A session numbers the
+// batches, so that a retried batch is applied once. Registering the session takes the first frame and revision 1.
+// `model` is an in-memory stand-in for the cluster, behind a fake transport.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -258,6 +262,7 @@ test('deleteRange encodes its bounds as an inclusive first key and an exclusive 
       Buffer.from(c.value).toString(),
     ]),
     [
+      // Flag 2 means reverse. The number is the limit, or -1 for none. An empty end means no upper bound.
       [2, 3, 'a\0', 'b\0'],
       [0, -1, '', ''],
       [0, -1, '\0', '\0'],

@@ -1,5 +1,6 @@
-// Tests the web console of a three-process cluster, from a healthy state until the node that serves it dies. The tests
-// depend on their order.
+// Tests the web console (the browser interface that a node serves) of a three-process cluster, from a healthy state
+// until node 1, which serves it, dies. The tests depend on their order. A finding is a problem as `eraft doctor`
+// reports it.
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';

@@ -1,3 +1,4 @@
+// Tests how a node serves the static files of the web console, its browser interface.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gunzipSync } from 'node:zlib';

@@ -1,5 +1,5 @@
-// Tests the web console of embedded stores: editing keys, malicious data, cross-site attacks, signing in and moving a
-// shard.
+// Tests the web console (the browser interface that a node serves) of embedded stores: editing keys, malicious data,
+// cross-site attacks, signing in and moving a shard.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -138,7 +138,8 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
             assert.notEqual(await page.frames()[1]?.title(), 'eraft');
           }
           assert.equal(await store.has('count'), false);
-          // Under a rebound host name, the console loads but its data requests are rejected.
+          // The test browser resolves evil.example to this machine, as in DNS rebinding. Under that host name, the
+          // console loads but its data requests are rejected.
           await page.goto(url.replace('127.0.0.1', 'evil.example'));
           for (const path of ['/v1/kv/code', '/v1/status'])
             assert.equal(await page.evaluate(`fetch('${path}').then(({ status }) => status)`), 403);

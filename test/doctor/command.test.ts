@@ -1,4 +1,5 @@
-// Tests `eraft doctor` against real processes with injected faults.
+// Tests `eraft doctor` against real processes with injected faults. The command checks the health of a cluster, and
+// reports each problem as a finding with a code, a summary and a remedy.
 import assert from 'node:assert/strict';
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -34,7 +35,10 @@ test(
         assert.deepEqual([code, stderr, t.signal.aborted], [1, '', false], stdout);
         return stdout;
       };
-      /** Runs `eraft doctor` until it reports a finding with `code` whose `field` mentions `values`. */
+      /**
+       * Runs `eraft doctor` until it reports a finding with `code` whose `field` mentions `values` (node ids or
+       * amounts). Returns that finding, with all findings of that run in `all`.
+       */
       const waitForFinding = async (code: string, field: 'summary' | 'remedy', ...values: number[]) => {
         for (;;) {
           const { findings } = JSON.parse(await doctor('--json')) as Diagnosis;
@@ -89,7 +93,7 @@ test(
       const { stdout, code } = await eraft([...args, '--token', token]);
       const { state, checks } = JSON.parse(stdout) as Diagnosis;
       assert.equal(code, state === 'ok' ? 0 : 1);
-      // The results of those two checks depend on the test machine.
+      // The results of the checks `disks` and `files` depend on the test machine.
       const isMachineIndependent = (name: string): boolean => !['disks', 'files'].includes(name);
       assert.deepEqual(
         checks.filter(

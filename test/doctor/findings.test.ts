@@ -1,4 +1,5 @@
-// Tests each finding of the doctor, by changing one aspect of a healthy cluster's status.
+// Tests each finding (reported problem) of `eraft doctor`, by changing one aspect of a healthy cluster's status. Also
+// tests the trend: the recent throughput and latency that the web console charts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
@@ -7,11 +8,15 @@ import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/stat
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
 
+/** The vitals of a healthy node: the measurements that it adds to its status for the doctor. */
 const VITALS: Vitals = {
   ...{ timeMs: 0, startedMs: 0, uptimeMs: 0, writes: 0, reads: 0, elections: 0, receiving: false, lags: [] },
   ...{ syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
 };
 
+/**
+ * Returns the status of a healthy cluster of three nodes, led by node 3. The nth argument overrides fields of node n.
+ */
 function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
   const nodes = [1, 2, 3].map((id): NodeStatus => {
     return {
@@ -29,6 +34,7 @@ function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
 
 const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(cluster(...nodeOverrides));
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
+/** Returns the status fields of a node that is not connected to node 1. */
 const peer = (overrides: object) => ({
   peers: [{ id: 1, address: '127.0.0.1:2', connected: false, directoryId: null, ...overrides }],
 });
@@ -41,6 +47,7 @@ const tls = (days: number, overrides = {}) => ({
     ...overrides,
   },
 });
+/** Diagnoses a cluster with one shard that, unless overridden, is on all three nodes and is led by node 1. */
 const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partial<NodeStatus>[]) =>
   diagnose({
     ...cluster(...nodeOverrides),

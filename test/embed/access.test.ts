@@ -1,4 +1,6 @@
-// Tests that one access policy is enforced for every protocol.
+// Tests that an access policy, the callback that authenticates and authorizes callers, is enforced for every protocol.
+// An IPC client is a second store on a shared data directory, which sends its calls over a local socket. System keys
+// hold cluster metadata.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
@@ -25,6 +27,7 @@ function may(permission: Permission): boolean {
   const [first = '', end = ''] = [permission.keys.first, permission.keys.end].map((key) =>
     Buffer.from(key).toString('latin1'),
   );
+  // '0' is the character after '/', so `name0` is the end of the prefix's range.
   const isUnderPrefix = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
   return isUnderPrefix('mine') || (permission.right === 'read' && isUnderPrefix('ours'));
 }
@@ -52,7 +55,7 @@ storeTest('a user can access the permitted keys, and all other requests are forb
   const ipcClient = await open({ shared: true });
   await assert.rejects(ipcClient.metrics(), FORBIDDEN);
   for (const kv of [client, ipcClient]) {
-    const first = (items: AsyncIterable<unknown>) => items[Symbol.asyncIterator]().next();
+    const firstItem = (items: AsyncIterable<unknown>) => items[Symbol.asyncIterator]().next();
     const forbiddenCalls = [
       () => kv.put('ours/a', '2'),
       () => kv.touch('ours/a', 1),
@@ -60,8 +63,8 @@ storeTest('a user can access the permitted keys, and all other requests are forb
       () => kv.getMany(['mine/a', 'theirs']),
       () => kv.deleteRange({ gte: 'mine/' }),
       () => kv.transact([{ put: 'mine/a', value: '' }], { when: [{ key: 'theirs', exists: true }] }),
-      () => first(kv.scan({ gte: 'ours/' })),
-      () => first(kv.watch({ gte: 'ours/', initial: true })),
+      () => firstItem(kv.scan({ gte: 'ours/' })),
+      () => firstItem(kv.watch({ gte: 'ours/', initial: true })),
       () => kv.status(),
       () => kv.cluster.split('m'),
       () => kv.compact(),
@@ -69,8 +72,8 @@ storeTest('a user can access the permitted keys, and all other requests are forb
     ];
     for (const call of forbiddenCalls) await assert.rejects(call(), FORBIDDEN, String(call));
     assert.ok((await kv.transact([{ put: 'mine/a', value: '' }], { when: [{ key: 'ours/a', value: '1' }] })).ok);
-    await first(kv.scan({ prefix: 'ours/' }));
-    await first(kv.watch({ prefix: 'ours/', initial: true }));
+    await firstItem(kv.scan({ prefix: 'ours/' }));
+    await firstItem(kv.watch({ prefix: 'ours/', initial: true }));
     await using _lock = await kv.lock('mine/lock');
     await assert.rejects(kv.lock('mine/lock', { timeoutMs: 300 }), { retryable: true });
   }
@@ -88,6 +91,7 @@ storeTest('a user can access the permitted keys, and all other requests are forb
   assert.equal(await statusOf('GET', '/v1/scan?key=mine/a'), 400);
   assert.equal(await statusOf('GET', '/v1/scan?prefix=ours/'), 200);
   const [from, to, beyond] = ['ours/', 'ours0', 'z'].map((key) => Buffer.from(key).toString('base64url'));
+  // A watch cursor whose second shard starts outside the permitted range.
   const forgedCursor = `${store.clusterId}~${to}~1.0.${from}.~1.0.${beyond}.`;
   assert.equal(await statusOf('POST', '/v1/watch?prefix=ours/', forgedCursor), 400);
   const watch = await fetch(`http://127.0.0.1:${port}/v1/watch?prefix=ours/`, { method: 'POST' });

@@ -14,7 +14,7 @@ function withStore(body: (store: Store) => Promise<void>): Promise<void> {
   });
 }
 
-/** Returns whether `call` was already resolved, without a turn of the event loop. */
+/** Returns whether `call` was already resolved, without waiting for the event loop. */
 async function resolvesImmediately(call: Promise<unknown>): Promise<boolean> {
   const notYet = Symbol('later');
   const first = await Promise.race([call, Promise.resolve(notYet)]);
@@ -72,6 +72,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
         await store.put('brief', 'x', { ttlMs });
         await store.get('brief');
       } while (!(await resolvesImmediately(store.get('brief'))) || (await store.get('brief')) === undefined);
+      // Blocks the event loop until the key has expired.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs + 10);
       assert.equal(await resolvesImmediately(store.get('brief')), false);
     }));

@@ -15,6 +15,7 @@ import { GROUP, makeTempDir, SMALL_STORAGE_OPTIONS, StorageDriver } from '../sup
 
 const assertGolden = goldenFile(import.meta.url);
 
+/** A kind of log entry that no version defines. */
 const UNKNOWN_KIND = 99;
 
 /** Creates a store in `dir` whose last entry is committed and has an unknown kind. Returns the index of that entry. */
@@ -29,6 +30,7 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   const slab = new Uint8Array(recordBytes(0));
   const index = group.lastIndex + 1;
   storage.log.sealRecord(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, fixture.nextRevision, 0);
+  // Group, term, vote and commit index.
   const states = new Float64Array([GROUP, group.term, group.vote, index]);
   const walSequence = storage.log.submit(slab, 0, slab.length, states, 1);
   await fixture.waitUntil(() => storage.poll().durableSeq >= walSequence);

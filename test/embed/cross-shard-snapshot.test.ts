@@ -1,4 +1,7 @@
 // Tests point-in-time reads of several shards on a real store.
+//
+// Such a read uses one read snapshot, a fixed view of the data, for each shard. An IPC client is a second store on a
+// shared data directory, which sends its calls to the store that owns the directory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
@@ -38,12 +41,14 @@ storeTest(
   },
 );
 
+// Each character is a split key.
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
     withTempDir(async (dir) => {
       await using store = await Store.open({ dir, storage: { readSnapshotsMax: 2 } });
       for (const key of splits) await store.cluster.split(key);
       await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
+      // More scans than `readSnapshotsMax`, so a leaked snapshot would fail a later scan.
       for (let i = 0; i < 6; i++) {
         const abort = new AbortController();
         await store.scan({ snapshot: true, pageBytes: 1, signal: abort.signal })[Symbol.asyncIterator]().next();

@@ -49,7 +49,7 @@ async function checkRollback(dir: string, shards: number): Promise<void> {
   const text = cluster.store(2).as('utf8', 'utf8');
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await repaired;
-  // Shards discard replicas that may have lost data, and create new ones on that node. Wait until they are done.
+  // Node 3's replicas of the other shards may have lost data, so they are replaced. Wait until that is done.
   while ((await cluster.store(3).status()).nodes.some(({ problem }) => problem !== undefined)) await setTimeout(5);
   while ((await cluster.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
   await cluster.close(1);

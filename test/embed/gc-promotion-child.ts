@@ -5,7 +5,7 @@ import { getHeapSpaceStatistics } from 'node:v8';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 
-const collectGarbage = globalThis.gc as unknown as (young?: true) => void;
+const collectGarbage = globalThis.gc as unknown as (youngGenerationOnly?: true) => void;
 
 const ROUNDS = 500;
 const CALLERS = 50;
@@ -15,7 +15,10 @@ const OLD_BYTES_MAX = Number(process.argv[3]);
 const oldSpaceBytes = (): number =>
   getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
 
-/** Runs `call` repeatedly. Callers are staggered by `turnOffset`, so that several frames are always in flight. */
+/**
+ * Runs `call` repeatedly. Callers wait for different numbers of event-loop turns, depending on `turnOffset`, so that
+ * several requests are always in flight.
+ */
 async function caller(call: () => Promise<unknown>, turnOffset: number): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
     for (let turns = (turnOffset + round) % 4; turns > 0; turns--) await setImmediate();

@@ -1,4 +1,4 @@
-// Tests a write on a UTF-8 typed handle whose result contains a value that is not valid UTF-8.
+// Tests a write through `store.as('utf8', 'utf8')` whose result contains a value that is not valid UTF-8.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';

@@ -1,4 +1,4 @@
-// Tests that embedded stores can form a cluster and replace a lost node without any client listener.
+// Tests that embedded stores can form a cluster and replace a lost node using only their peer ports, without `serve()`.
 import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -15,6 +15,7 @@ import { freePort } from '../support/ports.js';
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
+/** The version fields of a join request: the release, and the range of feature levels that it supports. */
 const BUILD = { version: '1', levelMin: 1, levelMax: 1 };
 /** An address that is reserved for documentation (RFC 5737), and so is never local. */
 const REMOTE_ADDRESS = '203.0.113.7:2470';
@@ -51,6 +52,7 @@ test(
       const listen = await loopback();
       await using first = await Store.open({ ...SMALL_STORE_OPTIONS, dir: join(root, 'a'), listen });
       const joinRequest = { ...BUILD, directoryId: '2'.repeat(16), address: await loopback() };
+      // The last argument makes every address count as remote.
       const joinRemotely = () => joinCluster(listen, joinRequest, undefined, undefined, async () => true);
       await assert.rejects(joinRemotely(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
       assert.equal((await first.cluster.nodes()).length, 1);

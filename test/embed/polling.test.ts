@@ -1,4 +1,5 @@
-// Tests busy polling (`pollMicros`) in a real event loop.
+// Tests busy polling (`pollMicros`) in a real event loop. While requests arrive in quick succession, the node keeps the
+// loop spinning instead of letting it sleep.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';

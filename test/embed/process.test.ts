@@ -1,4 +1,6 @@
 // Tests how a store interacts with its process: when the process exits, and which data survives an exit or a kill.
+//
+// The first argument of `StoreChildProcess` names a scenario of test/support/store-child.ts.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';

@@ -1,4 +1,7 @@
 // Tests each way in which the owner of a shared directory can exit while another process is using it.
+//
+// When a data directory is shared, one store (the owner) runs the node, and the others (IPC clients) send it their
+// calls over a local socket. One of them takes over when the owner exits.
 import assert from 'node:assert/strict';
 import { fork } from 'node:child_process';
 import cluster from 'node:cluster';
@@ -11,7 +14,8 @@ import { storeTest } from '../support/stores.js';
 const CHILD_PROGRAM = fileURLToPath(new URL('./shared-child.js', import.meta.url));
 const WRITERS = 20;
 
-const OWNER_EXITS: Record<string, (dir: string) => [sharer: EventEmitter, end: () => unknown]> = {
+/** For each way to exit, a function that starts the owner. */
+const OWNER_EXITS: Record<string, (dir: string) => [owner: EventEmitter, stop: () => unknown]> = {
   'is killed': (dir) => {
     const child = fork(CHILD_PROGRAM, [dir]);
     return [child, () => child.kill('SIGKILL')];

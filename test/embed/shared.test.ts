@@ -1,4 +1,7 @@
 // Tests stores that share a data directory within one process. shared-processes.test.ts covers crashes and exits.
+//
+// When a data directory is shared, one store (the owner) runs the node, and the others (IPC clients) send it their
+// calls over a local socket. One of them takes over when the owner exits.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readdir, rename, rm, stat } from 'node:fs/promises';
@@ -16,6 +19,7 @@ import { storeTest } from '../support/stores.js';
 const shared = true;
 const waitForFailure = (store: Store) => new Promise<EraftError>((resolve) => store.once('failed', resolve));
 
+// The long name exceeds the limit on the length of a Unix socket path.
 for (const name of ['short', 'long-'.repeat(40)]) {
   storeTest(
     `of stores that open together, one is the owner, and another takes over when it closes; name length ${name.length}`,
@@ -84,6 +88,7 @@ storeTest('the data directory of a cluster member can be shared', async (open, d
 });
 
 storeTest('the warm-up completes and writes no files', async (_, dir) => {
+  // The warm-up runs an in-memory node, so that its code is already compiled at a takeover.
   await warmUp(dir);
   assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });

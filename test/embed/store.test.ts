@@ -275,9 +275,9 @@ describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
         const survivors = stores.filter((store) => store !== leader);
         await survivors[0]?.put('after', '1', { timeoutMs: 20_000 });
         assert.ok(await survivors[1]?.has('after', { timeoutMs: 20_000 }));
-        const reverseEntries = await open(leader.id);
-        stores.push(reverseEntries);
-        assert.ok(await reverseEntries.has('after', { timeoutMs: 20_000 }));
+        const restarted = await open(leader.id);
+        stores.push(restarted);
+        assert.ok(await restarted.has('after', { timeoutMs: 20_000 }));
       } finally {
         await Promise.all(stores.map((store) => store.close()));
       }

@@ -1,4 +1,7 @@
 // Tests upgrading embedded stores to the next version of eraft, following docs/upgrades.md.
+//
+// The feature level is the version of replicated behaviour that all nodes understand. After it has risen, an older
+// version can no longer open the data.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';

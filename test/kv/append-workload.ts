@@ -8,9 +8,11 @@ export interface Operation {
   readonly request: number;
   readonly token: string | null; // Null for a read.
   readonly invokedAt: number;
+  /** Infinity unless the operation has succeeded. */
   returnedAt: number;
+  /** The value that a successful read returned. Null otherwise. */
   value: string | null;
-  outcome: 'ok' | 'no' | 'unknown';
+  outcome: 'ok' | 'not-applied' | 'unknown';
 }
 
 /** A client that sends one append or read at a time, each to a random running node. */
@@ -41,7 +43,8 @@ export class AppendClient {
         inFlight.outcome = 'ok';
         inFlight.returnedAt = now;
         if (response.kind === 'values') inFlight.value = response.values[0] ?? '';
-      } else if (response?.kind === 'error' && response.error.outcome === 'not-applied') inFlight.outcome = 'no';
+      } else if (response?.kind === 'error' && response.error.outcome === 'not-applied')
+        inFlight.outcome = 'not-applied';
     }
     const running = this.#sim.ids.filter((id) => this.#sim.node(id).kvNode !== null);
     const nodeId = running[Math.floor(this.#sim.random() * running.length)];
@@ -72,8 +75,9 @@ export function checkAppendHistory(operations: readonly Operation[], finalValue:
   for (const { token, outcome } of operations) {
     if (token === null) continue;
     if (outcome === 'ok') assert.ok(positionByToken.has(token), `${token} was acknowledged but is missing`);
-    if (outcome === 'no') assert.ok(!positionByToken.has(token), `${token} was rejected but is present`);
+    if (outcome === 'not-applied') assert.ok(!positionByToken.has(token), `${token} was rejected but is present`);
   }
+  // The number of tokens that each read returned. Every token ends with a semicolon.
   const tokenCounts = new Map(
     operations.map((operation) => [operation, (operation.value?.split(';').length ?? 1) - 1]),
   );
@@ -105,7 +109,10 @@ export function checkAppendHistory(operations: readonly Operation[], finalValue:
   for (const a of acknowledged) {
     for (const b of acknowledged) {
       if (a.returnedAt < b.invokedAt)
-        assert.ok((positionByToken.get(a.token ?? '') ?? 0) < (positionByToken.get(b.token ?? '') ?? 0), 'order');
+        assert.ok(
+          (positionByToken.get(a.token ?? '') ?? 0) < (positionByToken.get(b.token ?? '') ?? 0),
+          'appends are out of real-time order',
+        );
     }
   }
 }

@@ -1,4 +1,6 @@
-// Backpressure: a client that does not read its responses or that abandons its scans must not block other clients.
+// Backpressure: a client that does not read its responses or that abandons its scans must not block other clients. A
+// connection's *send capacity* says which responses it can accept now: any, only small ones, or none. A *read snapshot*
+// is a RocksDB snapshot that a node holds open between the pages of a scan.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -21,6 +23,7 @@ class Client {
    */
   onlySmallResponses = false;
   readonly responses: string[] = [];
+  /** The total size of the responses received. They all count as unread. */
   bytes = 0;
   readSnapshotId = 0;
   readonly #sim: Simulation;
@@ -39,7 +42,7 @@ class Client {
 
   reply(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
-    if (kind === FRAME.leader) return;
+    if (kind === FRAME.leader) return; // A leader hint is not a response.
     this.bytes += frame.length;
     if (kind === FRAME.scanPage) {
       this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshot;
@@ -49,7 +52,7 @@ class Client {
 
   send(frame: Uint8Array): void {
     const copy = Buffer.from(frame);
-    copy.writeUInt32LE(++this.#lastRequestId, 8);
+    copy.writeUInt32LE(++this.#lastRequestId, 8); // The request id is at byte 8 of the frame header.
     this.#sim.kvNode(this.#nodeId).service.handle(copy, this);
   }
 

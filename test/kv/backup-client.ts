@@ -1,4 +1,5 @@
-// Helpers that request backups from a simulated cluster, as a client would.
+// Helpers that request backups from a simulated cluster, as a client would. A backup is a file that the client
+// downloads in numbered chunks. An empty chunk marks its end.
 import assert from 'node:assert/strict';
 import { decodeBackupReply, encodeBackupRequest } from '../../ts/proto/backup-frames.js';
 import { decodeError } from '../../ts/proto/connection-frames.js';
@@ -31,10 +32,11 @@ export async function sendRequest(
 interface BackupPartRequest {
   readonly backupId: number;
   readonly chunkIndex: number;
+  /** The node that creates the backup. Default: the node that receives the request. */
   readonly node?: number;
 }
 
-/** Requests one part of a backup. Returns its bytes, or the error code. */
+/** Requests one chunk of a backup. Returns its bytes, or the error code. */
 export async function part(
   sim: Simulation,
   nodeId: number,
@@ -49,7 +51,7 @@ export async function part(
 /**
  * Downloads a whole backup. Returns its bytes, or the error code.
  *
- * @param afterEachPart - Called after each part, with the parts received so far.
+ * @param afterEachChunk - Called after each chunk, with the chunks received so far.
  */
 export async function backup(
   sim: Simulation,
@@ -61,7 +63,7 @@ export async function backup(
   for (let partIndex = 0; ; partIndex++) {
     const bytes = await part(sim, nodeId, { backupId: id, chunkIndex: partIndex });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
-      partIndex -= 1; // Retry the same part.
+      partIndex -= 1; // Retry the same chunk.
       continue;
     }
     if (typeof bytes === 'string') return bytes;

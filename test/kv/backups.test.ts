@@ -1,5 +1,6 @@
 // Backups and on-demand snapshots on a simulated cluster: their content, request forwarding, and the limit on
-// concurrent backups.
+// concurrent backups. A backup is downloaded in numbered chunks. A node serves at most eight backups at a time, and may
+// evict one that has been idle for 2 s. A request for an unknown or evicted backup fails with ERAFT_SNAPSHOT_LOST.
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -17,6 +18,7 @@ import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 import { part, sendRequest } from './backup-client.js';
 
+/** Returns the revision that a backup file contains, or 0 if the file is not a snapshot. */
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
   try {
@@ -107,6 +109,7 @@ test('a compaction request makes a snapshot on each live node and reports a cras
   const [crashedFollower = 0, liveFollower = 0] = sim.ids.filter((id) => id !== leader);
   await sim.crash(crashedFollower);
   let compactions: readonly Compaction[];
+  // Repeating the request with the same id (9) polls the compaction that it started.
   do compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest(9))));
   while (compactions.some(({ state }) => state === 'running'));
   assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {

@@ -1,4 +1,6 @@
-// The cluster id: a random id that is assigned through the log, is the same on all nodes, and never changes.
+// The cluster id: a random id that is assigned through the log, is the same on all nodes, and never changes. A client's
+// first frame, the *hello*, may name the cluster that it expects. The node responds with a *welcome* or an error. The
+// first byte of a frame is its kind.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';

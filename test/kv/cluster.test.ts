@@ -17,6 +17,7 @@ test('three nodes elect a leader, and a write through the leader is readable on 
   for (const id of sim.ids) assert.deepEqual(values(client.call(id, readFrame(['a', 'b']))), ['1', undefined]);
 });
 
+/** Runs requests under message loss and a leader crash. Returns a hash of all frames and their delivery times. */
 async function runWorkload(seed: number): Promise<string> {
   await using sim = await Simulation.start({ seed });
   const client = new FrameClient(sim);

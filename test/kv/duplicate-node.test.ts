@@ -1,5 +1,6 @@
 // A copy of a data directory runs at the same time as the original. Both have the same node id, so the copy must not
-// vote.
+// vote. The tests do not start a copy: they inject the error that a peer reports when it sees both processes.
+// `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerError } from '../../ts/transport/peer-error.js';
@@ -30,7 +31,7 @@ test('a node that a peer reports as a duplicate does not vote until the report i
   await sim.crash(leader);
   sim.run(10_000);
   assert.equal(sim.leader([duplicate, other]), 0, 'a leader was elected with the vote of a duplicate node');
-  multiRaft?.onPeerError(leader, null);
+  multiRaft?.onPeerError(leader, null); // Null clears the error.
   sim.waitForLeader([duplicate, other]);
   assert.equal(sim.kvNode(duplicate).service.status().problem, undefined);
 });

@@ -18,12 +18,13 @@ function responseCode(client: FrameClient, request: number): string {
   return response === undefined ? 'none' : errorCodeOrKind(response);
 }
 
+/** Encodes a watch request that waits for the next change to a key in the range [x, y). */
 function watchFrame(): Buffer {
   const keys = {
     first: Buffer.from('x'),
     end: Buffer.from('y'),
     nextUnsentKey: UNBOUNDED,
-    kinds: 0xff,
+    kinds: 0xff, // All kinds of changes.
     keysOnly: false,
   };
   const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
@@ -55,6 +56,7 @@ test('a watch fails with ERAFT_NOT_LEADER on a follower that receives from the l
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   const follower = (leader % 3) + 1;
+  // Make group 1 record its changes, which a watch requires.
   client.call(leader, Buffer.from(encodeSingleCommand(1, COMMAND.retainChanges, Buffer.from('x'))));
   sim.run(1_000);
   const watch = client.send(follower, watchFrame());
@@ -93,6 +95,7 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   const { takeResults, execute, executedIndex } = stateMachine;
   stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
   stateMachine.executedIndex = () => 0;
+  // A result of false means that the work was queued and has not finished.
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
   const write = client.send(oldLeader, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
   sim.run(100);

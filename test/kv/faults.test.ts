@@ -1,4 +1,5 @@
-// Crashes, partitions, process pauses and disk faults on a simulated three-node cluster with one shard.
+// Crashes, partitions, process pauses and disk faults on a simulated three-node cluster with one shard. `sim.hub` is
+// the simulated network. `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
@@ -33,7 +34,7 @@ test('when the leader crashes, a new leader is elected and has every acknowledge
   assert.equal(write(client, newLeader, 20), 'written');
   sim.runUntil(
     () => sim.kvNode(oldLeader).service.status().lastIndex === sim.kvNode(newLeader).service.status().lastIndex,
-    'catch-up',
+    'the restarted node to catch up',
   );
   assert.equal(firstValue(client.call(oldLeader, readFrame(['k20']))), 'v20');
 });
@@ -156,7 +157,7 @@ test('after a failed fsync, the node fails pending and new requests with ERAFT_F
   const client = new FrameClient(sim);
   const oldLeader = sim.waitForLeader();
   sim.run(200);
-  sim.node(oldLeader).storage?.failOperation(1, 'error');
+  sim.node(oldLeader).storage?.failOperation(1, 'error'); // The next file operation fails.
   const request = client.send(oldLeader, putFrame([{ key: 'a', value: '1' }]));
   sim.runUntil(() => sim.node(oldLeader).failure !== null, 'the node to report the failure');
   const response = client.responses.get(request);
@@ -176,7 +177,7 @@ test('a local disk failure found while handling a peer message fails the node, n
   const follower = sim.node(sim.ids.find((id) => id !== leader) ?? 0);
   const { multiRaft, storage } = follower;
   assert.ok(multiRaft !== null && storage !== null);
-  storage.failOperation(1, 'error');
+  storage.failOperation(1, 'error'); // The next file operation fails.
   client.send(leader, putFrame([{ key: 'a', value: '1' }]));
   for (let i = 0; i < 10_000 && storage.failure() === undefined; i++) sim.time.step();
   assert.ok(
@@ -184,6 +185,7 @@ test('a local disk failure found while handling a peer message fails the node, n
     'the node must not have noticed the failure yet',
   );
   const { term } = multiRaft.metaReplica.raft;
+  // Handling a snapshot offer accesses the storage, which exposes the failure.
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, chunkCount: 3, bytes: 3_000 });
   follower.peerEvents?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
@@ -201,7 +203,10 @@ test('a follower that lags far behind catches up from the on-disk log of the lea
     assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i}`, value: `${i}${big}` }]))), 'written');
   await sim.start(lagging);
   const [laggingService, leaderService] = [sim.kvNode(lagging).service, sim.kvNode(leader).service];
-  sim.runUntil(() => laggingService.status().appliedIndex === leaderService.status().commitIndex, 'catch-up');
+  sim.runUntil(
+    () => laggingService.status().appliedIndex === leaderService.status().commitIndex,
+    'the restarted node to catch up',
+  );
   const stale = client.call(lagging, readFrame(['k0', 'k79'], { stale: true }));
   assert.deepEqual(stale.kind === 'values' && stale.values.map((v) => v?.length), [100_001, 100_002]);
 });
@@ -263,8 +268,7 @@ test('when writes arrive faster than the disk accepts them, the node applies bac
   for (const request of requests) assert.equal(client.responses.get(request)?.kind, 'written');
 });
 
-// Safety rules 1 and 2 at the multi-Raft layer: votes and append acknowledgements are sent and counted only once they
-// are durable.
+// Votes and append acknowledgements are sent and counted only once they are durable (safety rules 1 and 2).
 for (const healthyRole of ['the leader', 'a follower'] as const) {
   test(`when only ${healthyRole} has a working disk, no write is acknowledged and no new leader is elected`, async () => {
     await using sim = await Simulation.start({ seed: 93 });
@@ -307,15 +311,19 @@ test('a crashed follower holds back log compaction, and catches up from the log 
   assert.equal(sim.kvNode(leader).service.status().firstIndex, 1, 'compacted entries that a follower still needs');
   await sim.start(crashedFollower);
   const [laggingService, leaderService] = [sim.kvNode(crashedFollower).service, sim.kvNode(leader).service];
-  sim.runUntil(() => laggingService.status().appliedIndex === leaderService.status().commitIndex, 'catch-up');
+  sim.runUntil(
+    () => laggingService.status().appliedIndex === leaderService.status().commitIndex,
+    'the restarted node to catch up',
+  );
   sim.runUntil(() => leaderService.status().firstIndex > 1, 'the log to be compacted');
 });
 
 test('when nodes restart after voting but with empty logs, the first write still gets revision 1', async () => {
   await using sim = await Simulation.start({ seed: 98 });
+  // `tracker.meta.image` is the simulator's record of the Raft state and log that a node has written.
   const allHaveVoted = (): boolean => sim.ids.every((id) => sim.node(id).tracker.meta.image.durableHardState.term > 0);
   for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.lossRate = 0.5;
-  sim.runUntil(allHaveVoted, 'votes');
+  sim.runUntil(allHaveVoted, 'all nodes to persist a vote');
   const emptyLogNodes = sim.ids.filter((id) => sim.node(id).tracker.meta.image.log.length === 0);
   for (const id of sim.ids) await sim.crash(id);
   assert.ok(emptyLogNodes.length > 0);

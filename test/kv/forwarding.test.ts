@@ -1,4 +1,5 @@
-// Bookkeeping for requests that are forwarded to another node.
+// Unit test of `Forwarder`, which passes a request to the leader's node and relays the response. It limits the number
+// of requests in flight, here to two. The fake network never delivers a response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvContext } from '../../ts/kv/context.js';
@@ -22,8 +23,8 @@ test('a forwarded request whose response is lost frees its slot when it expires'
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
   const forward = (): PendingRequest => {
-    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000);
-    assert.equal(forwards.forward(readFrame(['a']), pending, 2), true);
+    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000); // Group, request id, deadline.
+    assert.equal(forwards.forward(readFrame(['a']), pending, 2), true); // To node 2.
     return pending;
   };
   const unanswered = [forward(), forward()];

@@ -1,4 +1,6 @@
-// An attacker impersonates a peer. An invalid message must close the connection, and must not fail the node.
+// An attacker impersonates a peer. An invalid message must close the connection, and must not fail the node. A
+// `session` is a number that the leader assigns to its replication to one follower, and that the follower's replies
+// repeat. `round` numbers the ReadIndex rounds. Messages are compared with the golden file next to this file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -89,6 +91,7 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const reportPeerError = (peerError: PeerError | null): void => {
     for (const id of [leader, third]) sim.node(target).peerEvents?.onPeerError(id, peerError);
   };
+  // The last argument marks the peers as unauthenticated.
   reportPeerError(refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, false));
   assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
   await sim.crash(third);

@@ -1,4 +1,6 @@
 // Leadership transfer: requests that arrive during a transfer are held briefly, and then served by the new leader.
+// Calling the Raft core directly sends nothing, so the tests then call `requestTurn()`, which makes the node process
+// the core's output. `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -15,7 +17,10 @@ async function startWithoutElectionTimeout(
   seed: number,
 ): Promise<{ sim: Simulation; client: FrameClient; leader: number }> {
   const sim = await Simulation.start({ seed, options: NO_ELECTION_TIMEOUT });
-  sim.runUntil(() => sim.ids.every((id) => sim.node(id).kvNode?.service.role === 'follower'), 'members');
+  sim.runUntil(
+    () => sim.ids.every((id) => sim.node(id).kvNode?.service.role === 'follower'),
+    'all nodes to become followers',
+  );
   sim.node(1).raft?.campaign();
   sim.node(1).multiRaft?.requestTurn();
   return { sim, client: new FrameClient(sim), leader: sim.waitForLeader() };
@@ -93,6 +98,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   const { takeResults, execute, executedIndex } = stateMachine;
   stateMachine.takeResults = () => 0; // Simulates a busy apply thread.
   stateMachine.executedIndex = () => 0;
+  // A result of false means that the work was queued and has not finished.
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
   const write = (): number => client.send(leader, putFrame([{ key: 'k', value: 'v' }]));
   const requests: number[] = [];

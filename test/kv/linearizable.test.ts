@@ -1,5 +1,5 @@
 // Linearizability of concurrent appends and reads under leader crashes, loss of unsynced writes, process pauses,
-// message loss and partitions.
+// message loss and partitions. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
@@ -18,7 +18,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
         sim.run(8 * sim.random());
         for (const client of clients) client.step();
       }
-      const id = sim.leader() || 1;
+      const id = sim.leader() || 1; // The fault hits the leader, or node 1 if there is none.
       const fault = Math.floor(sim.random() * 4);
       if (fault === 0 && sim.node(id).kvNode !== null) {
         await sim.crash(id);

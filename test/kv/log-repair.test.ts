@@ -1,5 +1,6 @@
 // Log repair after bit rot in acknowledged entries. The replica queries its peers, receives the lost entries from the
-// leader, and only then counts toward a quorum again.
+// leader, and only then counts toward a quorum again. `injectBitRot` corrupts the log of a stopped node, and returns an
+// empty string if it changed nothing.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -88,10 +89,10 @@ test('log repair waits while the disk is full, and finishes when space is availa
   assert.notEqual(sim.node(damaged).injectBitRot(1), '');
   await sim.start(damaged);
   const { storage } = sim.node(damaged);
-  storage?.setCapacity(1);
+  storage?.setCapacity(1); // A capacity of one byte: the disk is full.
   sim.run(10_000);
   assert.equal(sim.node(damaged).failure, null);
   assertMentions(statusProblem(sim, damaged), corruptionOf(sim, damaged));
-  storage?.setCapacity(-1);
+  storage?.setCapacity(-1); // No limit.
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
 });

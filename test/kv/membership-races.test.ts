@@ -1,5 +1,6 @@
 // Regression tests for membership changes that race with other events. Each case once lost a committed entry or made a
-// cluster permanently unavailable.
+// cluster permanently unavailable. In a membership request, `voters` sets the target number of voters, and `lead`
+// transfers leadership. `sim.leader()` returns 0 if there is no leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
@@ -43,6 +44,7 @@ function transferLeadership(sim: Simulation, from: number): void {
   sim.node(from).multiRaft?.requestTurn();
 }
 
+/** Makes a node take a snapshot and compact its log, and waits until it has finished. */
 async function compact(sim: Simulation, id: number): Promise<void> {
   let isDone = false;
   const compaction = sim.node(id).multiRaft?.compact();
@@ -84,6 +86,7 @@ test('a snapshot taken while the leader replays its log does not restore removed
   await sim.crash(newNode);
   await sim.start(leader);
   await sim.start(newNode);
+  // Take a snapshot as soon as the restarted node has begun to replay its log.
   const applied = sim.kvNode(leader).service.status().appliedIndex;
   while (sim.kvNode(leader).service.status().appliedIndex <= applied) sim.run(0.1);
   await compact(sim, leader);
@@ -290,8 +293,8 @@ test('a repaired replica has the current configuration, even if its configuratio
   const leader = sim.waitForLeader();
   const damaged = sim.node([1, 2, 3].find((id) => id !== leader) ?? 0);
   await damaged.stop();
-  // Corrupt a frame before the configuration entries. The log is then truncated there, and resumes after the store's
-  // applied index.
+  // Try seeds until the corruption hits a WAL frame before the configuration entries. The log is then truncated there,
+  // and resumes after the store's applied index.
   for (let seed = 1; ; seed++) {
     damaged.copyDirectory();
     const frame = parseBitRot(damaged.injectBitRot(seed))?.frame ?? 0;

@@ -1,4 +1,5 @@
-// Tests of `KvNode` with the real clock, threads, files and sockets.
+// Tests of `KvNode`, one complete node of the key-value store, with the real clock, threads, files and sockets. A
+// *standalone store* is a node that is opened without peers.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -50,7 +51,7 @@ function sendRequest(node: KvNode, frame: Uint8Array): Promise<DecodedResponse> 
       alive: true,
       reply: (reply) => {
         const response = decodeResponse(reply);
-        if (response.kind !== 'other') resolve(response);
+        if (response.kind !== 'other') resolve(response); // Skip frames such as leader hints.
       },
     });
   });
@@ -74,7 +75,7 @@ test('a standalone store becomes leader, responds to pending requests on close, 
     await Promise.all([closing, first.close()]);
     assert.equal(errorCodeOrKind(await sendRequest(first, readFrame(['k1']))), 'ERAFT_CLOSED');
     assert.equal(first.service.status().reachable, true);
-    first.metrics();
+    first.metrics(); // Must not throw after close().
 
     await using reopened = await KvNode.open({ dir, storage });
     assert.equal(reopened.clusterId, first.clusterId);
@@ -137,8 +138,8 @@ test('invalid options fail with ERAFT_CONFIG before the data directory is access
 
 test('a joined node whose disk is wiped does not bootstrap its own cluster', () =>
   withTempDir(async (dir) => {
-    const [one, secondAddress] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
-    await using first = await KvNode.open({ dir: join(dir, '1'), peerListen: one, storage });
+    const [firstAddress, secondAddress] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+    await using first = await KvNode.open({ dir: join(dir, '1'), peerListen: firstAddress, storage });
     await first.ready();
     const options = { dir: join(dir, '2'), peerListen: secondAddress, storage };
     const requestJoin = async (joinRequest: JoinRequest): Promise<JoinResult> => {
@@ -160,7 +161,7 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
       logger: { debug: log, info: log, warn: log, error: log },
     });
     const readyOutcome = reopened.ready().then(
-      () => 'begun', // Reached only if no peer rejects the node.
+      () => 'ready', // Reached only if no peer rejects the node.
       () => 'closed',
     );
     assert.equal(await Promise.race([refused, readyOutcome]), 'refused');
@@ -213,12 +214,12 @@ test('three nodes over TCP all accept reads and writes, and a closing leader tra
     const leader = nodes.find((node) => node.service.status().role === 'leader');
     await leader?.close();
     const remaining = nodes.filter((node) => node !== leader);
-    const [one] = remaining;
-    assert.ok(one !== undefined);
+    const [survivor] = remaining;
+    assert.ok(survivor !== undefined);
     assert.ok(
       remaining.some((node) => node.service.status().role === 'leader'),
       'leadership must be transferred before close() returns',
     );
-    assert.equal(errorCodeOrKind(await sendRequest(one, putFrame([{ key: 'after', value: '1' }]))), 'written');
+    assert.equal(errorCodeOrKind(await sendRequest(survivor, putFrame([{ key: 'after', value: '1' }]))), 'written');
     await Promise.all(remaining.map((node) => node.close()));
   }));

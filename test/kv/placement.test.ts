@@ -1,4 +1,6 @@
-// Shard placement: balancing across nodes, manual moves, and draining nodes that are removed or replaced.
+// Shard placement: balancing replicas across nodes, manual moves, and draining nodes that are removed or replaced. A
+// manual move creates a *placement override*: the shard is then `pinned` to the `wanted` nodes, and automatic balancing
+// leaves it there. Messages are compared with the golden file next to this file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ShardInfo } from '../../ts/proto/placement.js';
@@ -12,12 +14,12 @@ import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
-/** Returns the shard descriptors that a node reports. */
+/** Returns each shard's key range and nodes, as a node reports them. */
 async function shardsOf(sim: Simulation, nodeId: number): Promise<readonly ShardInfo[]> {
   return (await requestPlacement(sim, nodeId, { type: 'shards' })).shards;
 }
 
-/** Waits until every shard has `replicas` voters and no learners, and returns the descriptors. */
+/** Waits until every shard has `replicas` voters and no learners, and returns the shards. */
 async function waitForPlacement(sim: Simulation, nodeId: number, replicas = 3): Promise<readonly ShardInfo[]> {
   for (let i = 0; i < 200; i++) {
     const shards = await shardsOf(sim, nodeId);
@@ -207,13 +209,13 @@ test('removing a node with a shard that cannot move fails with an error that nam
   const crashedNode = sim.ids.find((id) => id !== leader) ?? 0;
   await requestPlacement(sim, leader, { type: 'move', shard, nodes: [crashedNode] });
   await sim.crash(crashedNode);
-  const response = async (): Promise<string> => {
+  const removeCrashedNode = async (): Promise<string> => {
     const request = client.send(leader, membersFrame({ type: 'remove', id: crashedNode }, 10_000));
     await runUntilAsync(sim, () => client.responses.has(request), 'a response');
     const found = client.responses.get(request);
     return found?.kind === 'error' ? found.error.message : `${found?.kind}`;
   };
-  const errorMessage = await response();
+  const errorMessage = await removeCrashedNode();
   assertMentions(errorMessage, shard, crashedNode);
   assertGolden('removal of the only node of a shard', maskNumbers(errorMessage));
   const others = (await shardsOf(sim, leader)).filter((info) => info.shard !== shard);

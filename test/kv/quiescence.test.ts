@@ -1,4 +1,6 @@
-// Quiescence: an idle group sends no messages, and becomes active again on a request or a node failure.
+// Quiescence: an idle Raft group stops sending heartbeats (it *quiesces*), and becomes active again on a request or a
+// node failure. The meta group (group 1) stores cluster metadata, and all keys until the first split. Each test splits
+// at the key `m`, which creates shards 2 and 3. `quiescentCount` is the number of quiesced replicas on a node.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';

@@ -1,5 +1,7 @@
 // Replicas that are created on a node whose data directory was rolled back, or that start with an empty log. Neither
-// may cause the loss of an acknowledged write.
+// may cause the loss of an acknowledged write. A *rollback* replaces a data directory with an older copy. Peers detect
+// it because they remember each start (*incarnation*) of the directory. The meta group (group 1) stores cluster
+// metadata, and all keys until the first split. A split moves keys to a new *child* shard.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -118,6 +120,7 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   const members = { leader, lagging, rolledBack };
   await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, formerMember] });
+  // A removed replica leaves a durable mark, its tombstone.
   await runUntilAsync(sim, () => sim.node(rolledBack).storage?.tombstones().length === 1, 'the replica to be removed');
   await copyDataDir(sim, rolledBack);
   await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
@@ -142,7 +145,7 @@ const SHORT_LOGS = { limits: { trailingLogBytes: 1 }, storage: { segmentBytes: S
  * applies it. The other restarts, and needs a snapshot that was taken after the split. Returns the leader and that
  * second follower.
  */
-async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader: number, passed: number]> {
+async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader: number, snapshotReceiver: number]> {
   const leader = sim.waitForLeader();
   const [snapshotReceiver = 0, other = 0] = sim.ids.filter((id) => id !== leader);
   await runForAsync(sim, 1_000);
@@ -179,11 +182,11 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
     'the follower to create its replica of the child shard',
   );
   await sim.crash(leader);
-  const node = replicaOn(sim, snapshotReceiver, SHARD)?.raft;
-  assert.equal(node?.lastIndex, 0, 'the log must still be empty');
+  const raft = replicaOn(sim, snapshotReceiver, SHARD)?.raft;
+  assert.equal(raft?.lastIndex, 0, 'the log must still be empty');
   for (let i = 0; i < 50; i++) {
     await runForAsync(sim, 100);
-    assert.equal(node.role, 'follower');
+    assert.equal(raft.role, 'follower');
   }
   await sim.start(leader);
   await put(sim, leader, 'after');

@@ -1,4 +1,6 @@
-// Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames.
+// Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames. A
+// *turn* is one iteration of a node's event loop. A *stale* read is served by the local replica without contacting the
+// leader. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
@@ -112,7 +114,7 @@ test('requests over a limit are rejected with ERAFT_OVERLOADED and consume no ca
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
   const client = new FrameClient(sim);
   const codes = (requests: number[]): string[] => {
-    sim.runUntil(() => requests.every((requestId) => client.responses.has(requestId)), 'answers');
+    sim.runUntil(() => requests.every((requestId) => client.responses.has(requestId)), 'all responses');
     return requests
       .map((requestId) => client.responses.get(requestId))
       .map((response) => (response === undefined ? '' : errorCodeOrKind(response)));
@@ -179,9 +181,9 @@ test('each malformed frame gets the matching error code, and valid requests are 
   };
   const frames: Uint8Array[] = [
     new Uint8Array(0),
-    new Uint8Array(15),
-    Uint8Array.of(99, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0),
-    Uint8Array.of(2, 1, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0),
+    new Uint8Array(15), // One byte shorter than a frame header.
+    Uint8Array.of(99, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0), // An unknown frame kind.
+    Uint8Array.of(2, 1, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0), // A header without a body.
     encodeFrame(FRAME.write, 1, 1, 0, new Uint8Array(64)),
     encodeFrame(FRAME.read, 1, 1, 0, Buffer.alloc(64, 0xff)),
     encodeFrame(FRAME.scan, 1, 1, 0, Buffer.alloc(3)),
@@ -225,6 +227,7 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
     keysOnly: false,
     pageBytes: 0,
   };
+  // `snapshot: 1` (SNAPSHOT.open) opens a new read snapshot. A larger number is the id of an existing one.
   const first = client.call(
     follower,
     Buffer.from(encodeScanRequest({ ...scanOptions, limit: 1, pageBytes: 1000, snapshot: 1 })),
@@ -248,7 +251,7 @@ test('the cluster status lists every node, and marks a crashed node as unreachab
     .kvNode(leader)
     .service.clusterStatus(500)
     .then(({ nodes }) => {
-      roles = nodes.map((requestId) => requestId.role);
+      roles = nodes.map((node) => node.role);
     });
   for (let i = 0; i < 100 && roles.length === 0; i++) {
     sim.run(10);

@@ -1,4 +1,6 @@
-// Backups of a cluster with several shards, during splits, moves and node failures.
+// Backups of a cluster with several shards, during splits, moves and node failures. A backup contains one snapshot per
+// group, and is downloaded in chunks from one node. That node fetches the shards that it has no replica of from other
+// nodes.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
@@ -17,7 +19,7 @@ import { backup, sendRequest } from './backup-client.js';
 const assertGolden = goldenFile(import.meta.url);
 
 const KEYS = [...'abcdefghijklmnopqrst'];
-/** Returns an incompressible value for `key`. About three such values fill one part of a backup. */
+/** Returns an incompressible value for `key`. About three such values fill one chunk of a backup. */
 const valueFor = (key: string): string =>
   Array.from({ length: 2_000 }, (_, i) => createHash('sha512').update(`${key}${i}`).digest('base64')).join('');
 
@@ -60,6 +62,7 @@ test('a backup taken while shards split and move contains each key exactly once'
   const { sim, leader, backupNode, remoteShard } = await startShardedCluster(321);
   await using _ = sim;
   const [oldMember = 0, ...others] = remoteShard.nodes;
+  // One change runs after each downloaded chunk.
   const changes = [
     () => requestPlacement(sim, leader, { type: 'split', key: base64('c') }), // In or just after the range already read.
     () => requestPlacement(sim, leader, { type: 'split', key: base64('h') }),
@@ -91,7 +94,7 @@ test('a backup from a node that missed a split has the current values of the key
     'written',
   );
   assert.equal(replicaCount(), countBeforeSplit, 'the node must have missed the split');
-  sim.hub.partition();
+  sim.hub.partition(); // Removes all partitions.
   const bytes = await backup(sim, staleNode, 1);
   assert.ok(bytes instanceof Buffer, String(bytes));
   assert.equal(readBackupEntries(bytes).get('x')?.value, 'after');
@@ -102,13 +105,14 @@ test('a partition while a remote shard is transferred fails the backup, and the 
   await using _ = sim;
   let isPartitioned = false;
   const failedBackup = await backup(sim, backupNode, 1, async (parts) => {
+    // Each snapshot in the backup begins with the magic string ERAFTSNP.
     const snapshotsStarted = Buffer.concat(parts).toString('latin1').split('ERAFTSNP').length - 1;
     if (snapshotsStarted < 4 || isPartitioned) return;
     isPartitioned = true;
     for (const other of sim.ids) if (other !== backupNode) sim.hub.partitionOneWay(other, backupNode);
   });
   assert.equal(failedBackup, 'ERAFT_SNAPSHOT_LOST');
-  sim.hub.partition();
+  sim.hub.partition(); // Removes all partitions.
   assertCompleteBackup(await backup(sim, backupNode, 2));
 });
 

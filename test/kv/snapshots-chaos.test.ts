@@ -18,10 +18,10 @@ async function writeUnderFaults(
   client: FrameClient,
   acknowledged: Map<string, string>,
 ): Promise<number> {
-  let crashedNode = 0;
+  let crashedNode = 0; // Zero while all nodes are running.
   let snapshotsInstalled = 0;
   for (let i = 0; i < 120; i++) {
-    const leader = sim.leader();
+    const leader = sim.leader(); // Zero if there is no leader.
     const [key, value] = [`k${i % 6}`, `${i}-${LARGE_VALUE}`];
     if (leader !== 0) {
       const request = client.send(leader, putFrame([{ key, value }], { deadlineMs: 2_000 }));

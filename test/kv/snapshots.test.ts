@@ -1,5 +1,4 @@
-// Log compaction and snapshots on whole nodes: the production Raft core, multi-Raft layer, service and storage engine,
-// in virtual time.
+// Log compaction and Raft snapshots, tested on complete nodes in virtual time.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
@@ -20,6 +19,10 @@ const write = (client: FrameClient, nodeId: number, key: string, value: string):
 
 const status = (sim: Simulation, id: number) => sim.kvNode(id).service.status();
 
+/**
+ * Returns the first eight characters of each key's value. If `stale` is true, the node reads its own replica without
+ * contacting the leader.
+ */
 function readValuePrefixes(client: FrameClient, nodeId: number, keys: string[], stale = false): (string | undefined)[] {
   const response = client.call(nodeId, readFrame(keys, { stale }));
   assert.equal(response.kind, 'values', JSON.stringify(response).slice(0, 300));
@@ -208,6 +211,7 @@ test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, whi
   assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 0);
 });
 
+/** Returns 400,000 random printable characters, which compress poorly and so make the snapshot large. */
 function randomValue(sim: Simulation): string {
   let text = '';
   while (text.length < 400_000) text += String.fromCharCode(33 + Math.floor(sim.random() * 94));

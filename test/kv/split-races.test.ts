@@ -1,4 +1,9 @@
-// Races between splits and moves. The simulator checks its invariants throughout each test.
+// Races between shard splits and moves. A split leaves the lower keys in the *parent* shard, and each node creates its
+// replica of the new *child* shard when it applies the split entry. Shard ids are assigned in order: group 1 holds the
+// cluster's metadata, the first split creates shards 2 and 3, and the next one creates shard 4.
+//
+// `multiRaft` runs all replicas of a node. A *placement command* tells a shard's leader to change its members or to
+// transfer leadership. A *tombstone* is the durable mark of a removed replica, which keeps it from being created again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeControlMessages } from '../../ts/proto/control-messages.js';
@@ -33,8 +38,8 @@ function delaySplitNotifications(sim: Simulation, nodeId: number): () => void {
 }
 
 /**
- * Makes every peer frame reach a node after its storage has applied a split, but before the turn in which the
- * multi-Raft layer learns of the split. Lasts until the returned function is called.
+ * Makes every peer frame reach a node after its storage has applied a split, but before its multi-Raft layer learns of
+ * the split. Lasts until the returned function is called.
  */
 function receiveBeforeSplitNotifications(sim: Simulation, nodeId: number): () => void {
   const { storage, peerEvents } = sim.node(nodeId);
@@ -58,7 +63,7 @@ function receiveBeforeSplitNotifications(sim: Simulation, nodeId: number): () =>
 async function createTwoShards(sim: Simulation): Promise<readonly [number, number, number]> {
   const leader = sim.waitForLeader();
   await requestPlacement(sim, leader, { type: 'split', key: base64('t') });
-  await runUntilAsync(sim, () => sim.ids.every((id) => replicaOn(sim, id, 3) !== undefined), 'shard 3 everywhere');
+  await runUntilAsync(sim, () => sim.ids.every((id) => replicaOn(sim, id, 3) !== undefined), 'shard 3 on all nodes');
   const [one = 0, two = 0] = sim.ids.filter((id) => id !== leader);
   return [leader, one, two];
 }
@@ -148,14 +153,14 @@ test('the membership of a parent shard does not change until its child shard has
   await using sim = await Simulation.start({ seed: 923 });
   const [leader, ...others] = await createTwoShards(sim);
   const resumeCallbacks = others.map((id) => pauseApply(sim, id, 2));
-  const group = replicaOn(sim, leader, 2);
-  assert.ok(group !== undefined);
+  const parent = replicaOn(sim, leader, 2);
+  assert.ok(parent !== undefined);
   const split = requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runUntilAsync(sim, () => replicaOn(sim, leader, 4) !== undefined, 'the leader to create the child shard');
-  const { confIndex } = group;
+  const { confIndex } = parent;
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'place', group: 2, nodes: [leader], confIndex });
   await runForAsync(sim, 2_000);
-  assert.equal(group.confIndex, confIndex, 'the membership changed before the child shard had a quorum');
+  assert.equal(parent.confIndex, confIndex, 'the membership changed before the child shard had a quorum');
   for (const resumeApply of resumeCallbacks) resumeApply();
   await split;
   await assertServed(sim, 4, 'h');
@@ -193,6 +198,7 @@ test('a removed leader that loses power before it deletes its replica tombstones
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, movedLeader] });
   const id = replicaOn(sim, movedLeader, 2)?.raft.id ?? 0;
+  // A replica id is the node id plus upper bits that are nonzero for a replica that was added after the split.
   assert.ok(id > 2 ** 32);
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: movedLeader });
   await runUntilAsync(sim, () => replicaOn(sim, movedLeader, 2)?.raft.role === 'leader', 'the leadership transfer');
@@ -204,12 +210,12 @@ test('a removed leader that loses power before it deletes its replica tombstones
   await runForAsync(sim, 100);
   await sim.crash(movedLeader);
   await sim.start(movedLeader);
-  const removed = (): number =>
+  const tombstonedId = (): number =>
     sim
       .node(movedLeader)
       .storage?.tombstones()
       .find(({ group }) => group === 2)?.replicaId ?? 0;
-  await runUntilAsync(sim, () => removed() >= id, `a tombstone for replica ${id} and all earlier ones`);
+  await runUntilAsync(sim, () => tombstonedId() >= id, `a tombstone for replica ${id} and all earlier ones`);
 });
 
 test('a write to a newly created child shard survives a power failure of all nodes', async () => {
@@ -269,10 +275,10 @@ test('a leader with a slow disk transfers leadership before its replica is remov
     'three replicas',
   );
   await runUntilAsync(sim, () => leader() !== undefined, 'a leader');
-  const before = leader() ?? 0;
-  const { storage } = sim.node(before);
+  const oldLeader = leader() ?? 0;
+  const { storage } = sim.node(oldLeader);
   assert.ok(storage !== null);
-  const hasLeft = (): boolean => replicaOn(sim, before, 3)?.raft.conf.allVoters.includes(before) === false;
+  const hasLeft = (): boolean => replicaOn(sim, oldLeader, 3)?.raft.conf.allVoters.includes(oldLeader) === false;
   const poll = storage.poll.bind(storage);
   let { durableSeq } = poll();
   storage.poll = () => {
@@ -281,13 +287,13 @@ test('a leader with a slow disk transfers leadership before its replica is remov
     if (!hasLeft()) durableSeq = progress.durableSeq;
     return Object.assign(progress, { durableSeq });
   };
-  const nodes = sim.ids.filter((id) => id !== before).slice(0, 3);
+  const nodes = sim.ids.filter((id) => id !== oldLeader).slice(0, 3);
   const moved = requestPlacement(sim, metaLeader, { type: 'move', shard: 3, nodes });
-  const hasRemovedOldLeader = (id: number): boolean => replicaOn(sim, id, 3)?.conf.members.has(before) === false;
+  const hasRemovedOldLeader = (id: number): boolean => replicaOn(sim, id, 3)?.conf.members.has(oldLeader) === false;
   await runUntilAsync(sim, () => nodes.every(hasRemovedOldLeader), 'the new members to apply the change');
   await runForAsync(sim, 150);
   assert.equal(
-    replicaOn(sim, before, 3)?.raft.role,
+    replicaOn(sim, oldLeader, 3)?.raft.role,
     'leader',
     'the leader was removed before it transferred leadership',
   );
@@ -309,11 +315,11 @@ test('a replica that was down when a move removed it is deleted after its node r
 test('a delayed request to create a replica does not recreate a removed replica', async () => {
   await using sim = await Simulation.start({ seed: 929 });
   const [leader, other, formerMember] = await createTwoShards(sim);
-  const group = replicaOn(sim, formerMember, 2);
-  assert.ok(group !== undefined);
-  const conf = Buffer.from(encodeGroupConf({ ...group.conf, parent: 0 })).toString('base64');
-  const { id: replica } = group.raft;
-  const { confIndex: index } = group;
+  const oldReplica = replicaOn(sim, formerMember, 2);
+  assert.ok(oldReplica !== undefined);
+  const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, parent: 0 })).toString('base64');
+  const { id: replicaId } = oldReplica.raft;
+  const { confIndex: index } = oldReplica;
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await runUntilAsync(
     sim,
@@ -323,11 +329,11 @@ test('a delayed request to create a replica does not recreate a removed replica'
   await runForAsync(sim, 100);
   for (const isVoter of [true, false]) {
     const [frame] = encodeControlMessages([
-      { type: 'createReplica', group: 2, replica, isVoter, index, conf, start: '' },
+      { type: 'createReplica', group: 2, replica: replicaId, isVoter, index, conf, start: '' },
     ]);
     assert.ok(frame !== undefined);
-    const late = frame.subarray(PEER_PREFIX_BYTES);
-    sim.node(formerMember).peerEvents?.onFrame(leader, PEER_FRAME.controlMessages, late, new Uint8Array(0));
+    const delayedMessage = frame.subarray(PEER_PREFIX_BYTES);
+    sim.node(formerMember).peerEvents?.onFrame(leader, PEER_FRAME.controlMessages, delayedMessage, new Uint8Array(0));
     await runForAsync(sim, 100);
     assert.equal(replicaOn(sim, formerMember, 2), undefined);
   }
@@ -336,9 +342,9 @@ test('a delayed request to create a replica does not recreate a removed replica'
 test('a replica that was down while its shard moved to entirely new nodes is deleted after its node restarts', async () => {
   await using sim = await Simulation.start({ seed: 934, ids: [1, 2, 3, 4, 5, 6] });
   const [leader] = await createTwoShards(sim);
-  const shard = async () => (await requestPlacement(sim, leader, { type: 'shards' })).shards[0];
-  for (let nodes = 0; nodes !== 3; nodes = (await shard())?.nodes.length ?? 0) await runForAsync(sim, 100);
-  const before = (await shard())?.nodes ?? [];
+  const firstShard = async () => (await requestPlacement(sim, leader, { type: 'shards' })).shards[0];
+  for (let nodes = 0; nodes !== 3; nodes = (await firstShard())?.nodes.length ?? 0) await runForAsync(sim, 100);
+  const before = (await firstShard())?.nodes ?? [];
   const crashedNode = before.find((id) => id !== leader) ?? 0;
   await sim.crash(crashedNode);
   const others = sim.ids.filter((id) => !before.includes(id));

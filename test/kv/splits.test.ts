@@ -1,4 +1,6 @@
-// Shard splits, and the routing of requests to the parent and the child.
+// Shard splits, and the routing of requests afterwards. The meta group (group 1) stores cluster metadata, and all keys
+// until the first split. That split creates shards 2 and 3. A frame goes to group 1 unless `withGroup` selects another
+// group.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeRegisterFrame, stampRequest } from '../../ts/proto/command-batch.js';
@@ -41,6 +43,7 @@ test('after a split, both shards are served, and each rejects the keys of the ot
     );
     assert.equal(errorCodeOrKind(client.call(id, withGroup(2, readFrame(['x'])))), 'ERAFT_WRONG_SHARD');
     const misrouted = client.call(id, withGroup(3, putFrame([{ key: 'a', value: '3' }])));
+    // A misrouted write gets a write response with status 5, BATCH_STATUS.wrongShard.
     assert.deepEqual([misrouted.kind, misrouted.kind === 'written' && misrouted.status], ['written', 5]);
     assert.equal(errorCodeOrKind(client.call(id, withGroup(3, putFrame([{ key: 'y', value: `${id}` }])))), 'written');
   }
@@ -96,6 +99,7 @@ test('a client with a route from before the first split gets a wrong-shard error
   const [id = 0, ...others] = sim.ids.filter((id) => id !== leader);
   await runUntilAsync(
     sim,
+    // After the split, group 1 holds only system keys, which store metadata.
     () => sim.node(id).multiRaft?.shardMap.find(1)?.system === true,
     'a follower to learn of the split',
   );
@@ -105,18 +109,18 @@ test('a client with a route from before the first split gets a wrong-shard error
     () => sim.node(id).multiRaft?.metaReplica.raft.leader === 0,
     'the meta group to lose its leader',
   );
-  const session = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
-  stampRequest(session, FRAME.write, 1, 5_000);
-  const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
-    stampNeighbor(frame, 1);
+  const registerSession = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
+  stampRequest(registerSession, FRAME.write, 1, 5_000);
+  const requestIds = [registerSession, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
+    stampNeighbor(frame, 1); // Declares that the client knows of no shard after group 1.
     return client.send(id, frame);
   });
   await runUntilAsync(
     sim,
-    () => first.every((requestIds) => client.responses.has(requestIds)),
+    () => requestIds.every((requestId) => client.responses.has(requestId)),
     'immediate responses',
     50,
   );
-  for (const requestIds of first)
-    assert.equal(errorCodeOrKind(client.responses.get(requestIds) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
+  for (const requestId of requestIds)
+    assert.equal(errorCodeOrKind(client.responses.get(requestId) ?? { kind: 'other', frame: 0 }), 'ERAFT_WRONG_SHARD');
 });

@@ -1,5 +1,6 @@
 // Rolling upgrades between two consecutive versions: when the feature level rises, and which nodes are rejected
-// afterwards.
+// afterwards. The *feature level* is the version of replicated behaviour that all nodes support, like etcd's cluster
+// version. `BUILD` describes this release, and `NEXT_BUILD` a future one that supports one more level.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Build, highestLevel, toBuildInfo } from '../../ts/base/feature-level.js';
@@ -17,7 +18,7 @@ const OLD_LEVEL = highestLevel(BUILD.levels).number;
 const NEW_LEVEL = OLD_LEVEL + 1;
 const NEXT_BUILD: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW_LEVEL, since: '99.0.0' }] };
 
-/** Returns the active feature level, as a node knows it. */
+/** Returns the active feature level, according to node `id`. */
 function featureLevel(sim: Simulation, id = sim.waitForLeader()): number {
   return sim.node(id).multiRaft?.membership.conf.level.number ?? 0;
 }
@@ -101,7 +102,12 @@ test('a version that requires a higher feature level than the active one is reje
   await assert.rejects(restart(sim, 1, futureBuild), versionError);
   const response = new FrameClient(sim).call(
     sim.waitForLeader(),
-    membersFrame({ type: 'join', directoryId: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(futureBuild) }),
+    membersFrame({
+      type: 'join',
+      directoryId: '0123456789abcdef',
+      address: 'replica-4:2470',
+      ...toBuildInfo(futureBuild),
+    }),
   );
   assert.equal(errorCodeOrKind(response), 'ERAFT_VERSION');
 });

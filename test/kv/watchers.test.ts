@@ -1,4 +1,6 @@
-// Matching of changes to watchers, checked against a linear search.
+// Unit tests of `WatcherSet`, which matches a shard's changes to the watch requests that wait for them, and of
+// `PrefixFilter`, which quickly rules out unwatched keys. Changes arrive in *pages*, and a *position* is the number of
+// a change in the shard's change log. `fc` is the property-testing library fast-check.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
@@ -24,6 +26,7 @@ const REQUEST = {
 
 /** Encodes a change page of puts to one-byte keys. The position of each change is its index in `keys`. */
 function pageOf(keys: readonly number[], from: number, to: number): Buffer {
+  // Each change is a 24-byte header (kind at byte 0, key length at byte 2, position at byte 16), followed by the key.
   const changes = keys
     .slice(from, to)
     .flatMap((key, i) => [CHANGE.put, 0, 1, ...Buffer.alloc(13), from + i, ...Buffer.alloc(7), key]);
@@ -62,6 +65,7 @@ test('each watcher is woken at its first matching change, for any order of pages
             wokenAt[pending.requestId] = position;
           });
         }
+        // Compare with a linear search. In both, -1 means that no change matches.
         assert.deepEqual(
           wokenAt,
           watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
@@ -72,6 +76,7 @@ test('each watcher is woken at its first matching change, for any order of pages
   );
 });
 
+/** Queries the filter with `key` in the middle of a larger buffer, so that the offsets are tested too. */
 const mayHave = (filter: PrefixFilter, key: string): boolean =>
   filter.mayContain(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
 

@@ -1,4 +1,5 @@
-// Matching of apply results to pending writes, by index and term.
+// Unit tests of `WritePipeline`, which tracks a leader's proposed writes, and `ResultDispatcher`, which passes it the
+// results of applied entries. A result must reach only the write that was proposed at the same index and term.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -22,9 +23,9 @@ function results(index: number, term: number, batch: Uint8Array): Buffer {
   const bytes = Buffer.alloc(32 + 8 + padded);
   bytes.writeBigUInt64LE(BigInt(index), 0);
   bytes.writeBigUInt64LE(BigInt(term), 8);
-  bytes.writeUInt32LE(1, 16);
-  bytes.writeUInt32LE(8 + padded, 20);
-  bytes.writeUInt32LE(1, 24);
+  bytes.writeUInt32LE(1, 16); // The number of batches.
+  bytes.writeUInt32LE(8 + padded, 20); // The size of the batches.
+  bytes.writeUInt32LE(1, 24); // The group id.
   bytes.writeUInt32LE(batch.length, 32);
   bytes.set(batch, 40);
   return bytes;
@@ -43,10 +44,10 @@ function setUp(): {
     counters: new Counters(),
     reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica<PendingRequest>;
+  const replica = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica<PendingRequest>;
   const writes = new WritePipeline(
     context,
-    group,
+    replica,
     { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
     new LoadMeter(seededRandom(SEED)),
   );
@@ -60,7 +61,7 @@ function setUp(): {
   } as unknown as StateMachine;
   const resultDispatcher = new ResultDispatcher(stateMachine, (group) => (group === 1 ? writes : undefined));
   const reply = (frame: Uint8Array): void => {
-    const body = Buffer.from(frame.subarray(16)).toString();
+    const body = Buffer.from(frame.subarray(16)).toString(); // Skip the frame header.
     responses.push(frame[0] === FRAME.writeReply ? body : errorCodeOrKind(decodeResponse(frame)));
   };
   const propose = (index: number, term: number): void => {
@@ -102,16 +103,17 @@ test('on a leadership change, writes from earlier terms get an unknown outcome a
   const { writes, responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 3);
-  writes.onLeadershipChange(true, 3);
+  writes.onLeadershipChange(true, 3); // Leader in term 3.
   assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN']);
   apply(results(6, 3, Buffer.from('six')));
-  writes.onLeadershipChange(false, 4);
+  writes.onLeadershipChange(false, 4); // No longer the leader in term 4.
   assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN', 'six']);
   assert.equal(writes.hasPendingProposals, false);
 });
 
 test('results are requested only for index ranges with a pending write, even while an earlier range is executing', () => {
   const { writes, propose } = setUp();
+  // The arguments are the index range (from, to].
   assert.equal(writes.wantsResults(3, 9), false);
   propose(5, 2);
   propose(8, 2);

@@ -1,4 +1,5 @@
-// Tests the alert rules with promtool. prometheus.ts checks that a real cluster exports the series that the rules use.
+// Tests the Prometheus alert rules with promtool. test/docs/pages/prometheus.ts checks that a real cluster exports the
+// series that the rules use.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';

@@ -1,4 +1,5 @@
-// Tests the tracing spans, as the OpenTelemetry SDK exports them.
+// Tests the tracing spans, as the OpenTelemetry SDK exports them. `Client` reaches a node over the network, `Store` is
+// a node embedded in this process, and `ReplicatedStateMachine` replicates an application's own state machine.
 import assert from 'node:assert/strict';
 import { createHook } from 'node:async_hooks';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -43,6 +44,7 @@ after(async () => {
   rmSync(dir, { recursive: true });
 });
 
+/** Enables tracing until the test ends. Returns an array to which spans are added as they finish. */
 function recordSpans(t: TestContext, options?: InstrumentOptions): readonly ReadableSpan[] {
   exporter.reset();
   t.after(instrument(options));

@@ -1,8 +1,10 @@
-// Busy polling: when the event loop spins and when it sleeps. The clock is simulated.
+// Busy polling: while recent waits were short, the event loop spins instead of sleeping, which saves the wake-up
+// latency. It waits either for a client's request or for a response, such as the disk's. The clock is simulated.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BusyPoller } from '../../ts/multiraft/busy-poll.js';
 
+/** The simulated duration of one poll. */
 const POLL_MS = 0.01;
 
 class FakeEventLoop {
@@ -18,7 +20,11 @@ class FakeEventLoop {
     },
   });
 
-  /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
+  /**
+   * Simulates a wait that ends after `ms`. Returns how long the loop polled during it.
+   *
+   * @param isTick - True if a Raft timer tick ends the wait, rather than real work.
+   */
   wait(awaited: 'request' | 'response', ms: number, isTick = false): number {
     const startedAt = this.now;
     this.poller.beginWait(awaited);

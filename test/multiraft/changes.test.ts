@@ -1,4 +1,5 @@
-// How a leader turns a membership request into a target configuration, or rejects it.
+// How a leader turns a membership request into a target configuration, or rejects it. `applyChange` returns null if the
+// request must wait. A member's `directoryId`, the id of its data directory, is unknown until the node has started.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { applyChange, MembershipChanges } from '../../ts/multiraft/membership/changes.js';
@@ -17,6 +18,7 @@ const conf: GroupConf = {
   nextId: 5,
 };
 
+/** Returns the voters after node `id` is replaced, or null if the request must wait. */
 function replace(id: number, replacement: number, ...unreachable: readonly number[]): readonly number[] | null {
   const peerState = {
     isConnected: (memberId: number) => !unreachable.includes(memberId),

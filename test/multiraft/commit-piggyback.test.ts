@@ -1,3 +1,5 @@
+// Commit piggybacking: a heartbeat that only announces a new commit index is held briefly, because the next append
+// usually carries that index anyway. All Raft groups of a node share one timer for releasing held heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { CoalescingTimer } from '../../ts/multiraft/coalescing-timer.js';
@@ -26,6 +28,7 @@ const append = (to: number, commit: number): Message => ({
 const summarize = (messages: readonly Message[]): string[] =>
   messages.map((m) => `${m.type} to ${m.to}: ${'commit' in m ? m.commit : '-'}`);
 
+/** Returns a CommitPiggyback with a tick of 50 ms. `wakeups` counts how often its timer has fired. */
 function setUp() {
   const time = new VirtualTime();
   let wakeups = 0;

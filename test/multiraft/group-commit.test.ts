@@ -1,4 +1,6 @@
-// The order of work within a turn, and the batching of proposals by group commit.
+// The order of work within a turn (one iteration of a node's event loop), and group commit: while a WAL write is in
+// flight, new commands of all shards wait, and then share the next write. `sim.hub` is the simulated network, and
+// `sim.hub.partition()` without arguments heals it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DEFAULT_RAFT_TIMEOUTS } from '../../ts/multiraft/options.js';

@@ -1,5 +1,8 @@
-// Validation of records received from a leader. An invalid record that was committed would permanently affect every
-// replica.
+// Validation of records (encoded log entries) received from a leader. An invalid record that was committed would
+// permanently affect every replica.
+//
+// A record's header has its `time` (a clock that the leader advances and stores in the log) and its `firstRevision`
+// (each command receives the next revision number). Neither may decrease or jump far ahead.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { InboundAppends } from '../../ts/multiraft/log/inbound.js';
@@ -25,8 +28,11 @@ const VALID_RECORD = {
 const LOG_END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
 
 /**
- * Passes an append with one record after entry 7 to Inbound, and asserts that it is accepted. `overrides` changes the
- * record's header fields or payload.
+ * Passes an append with one record after entry 7 to `InboundAppends`, and asserts that it is accepted.
+ *
+ * @param overrides - Changes the record's header fields or payload.
+ * @param logEnd - The position of the receiver's last record.
+ * @param hasPrevEntry - Whether the receiver's log contains entry 7.
  */
 function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrevEntry = true): void {
   const { payload, ...record } = { ...VALID_RECORD, ...overrides };
@@ -52,6 +58,10 @@ function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrev
   assert.deepEqual(entries, [{ index: 8, term: 3, bytes, ...conf }]);
 }
 
+/**
+ * Encodes a configuration with the given feature level (version of replicated behaviour). The receiver supports 1 and
+ * 2.
+ */
 const confAtLevel = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
 
 test('a valid record that follows the end of the log is accepted', () => {

@@ -1,5 +1,6 @@
-// Rollback detection: nodes remember their peers' incarnations, so that a node can detect that it was started from an
-// older copy of its data directory.
+// Rollback detection. An *incarnation* is one start of a data directory, with a random id. Nodes remember their peers'
+// incarnations and report them back in the *hello*, the handshake of a connection. A node that receives an
+// incarnation that its directory does not know was started from an older copy, and must repair its log.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
@@ -23,6 +24,7 @@ class FakeDataDir {
     return this.incarnations.at(-1) ?? '0'.repeat(16);
   }
 
+  /** Simulates a start of the node, with an incarnation id derived from `startNumber`. */
   open(number: number): Incarnations {
     this.incarnations.push(number.toString(16).padStart(16, '0'));
     return new Incarnations(this, '');
@@ -63,7 +65,13 @@ function buildHello(from: number, sender: Incarnations, to: number, directoryId 
 /**
  * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
  */
-function sendHello(from: number, sender: Incarnations, to: number, receiver: Incarnations, directoryId = directoryIdOf(from)): string {
+function sendHello(
+  from: number,
+  sender: Incarnations,
+  to: number,
+  receiver: Incarnations,
+  directoryId = directoryIdOf(from),
+): string {
   return receiver.onHello(buildHello(from, sender, to, directoryId));
 }
 

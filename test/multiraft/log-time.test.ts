@@ -1,4 +1,5 @@
-// The log time of a new leader's first record, which is derived from the recovered log.
+// Log time is a clock that the leader advances and stores in each record (encoded log entry), and it decides when keys
+// expire. A new leader must continue from the time in its recovered log.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
@@ -30,8 +31,8 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
   const times: number[] = [];
   const log = {
     sealRecord: (...args: number[]) => {
-      times.push(args[7] as number);
-      return args[2];
+      times.push(args[7] as number); // The `time` argument.
+      return args[2]; // The `payloadEnd` argument.
     },
     submit: () => 1,
   };
@@ -53,7 +54,14 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     schedule: () => undefined,
   };
   const membership = new Membership({
-    ...{ clusterIdCandidate: '', id: 1, directoryId: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
+    ...{
+      clusterIdCandidate: '',
+      id: 1,
+      directoryId: '0'.repeat(16),
+      isUninitialized: false,
+      savedConf: undefined,
+      index: 0,
+    },
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
   const init = { groupId: 1, recovery, membership };

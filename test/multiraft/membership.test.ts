@@ -1,3 +1,9 @@
+// How nodes establish their identity. Each data directory has a random *directory id*, which nodes exchange in
+// the *hello*, the handshake of a connection. A node with an empty directory is *uninitialized*, and is *admitted* as a
+// member once enough peers have persisted its directory id. A node that lost its disk therefore cannot vote again under
+// its old node id.
+//
+// The *feature level* is the version of replicated behaviour that all nodes understand.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Build } from '../../ts/base/feature-level.js';
@@ -14,6 +20,7 @@ const build: Build = {
     { number: 3, since: '1.3.0' },
   ],
 };
+/** Reports a peer's feature level as unknown (zero), as for a disconnected peer. */
 const unknownLevel = (): number => 0;
 const directoryId = (n: number): string => n.toString(16).padStart(16, '0');
 
@@ -48,7 +55,9 @@ function conf(directoryIds: readonly (readonly [number, string | null])[]): Grou
     directoryIds.map(([id]) => id),
     build.levels[0],
   );
-  const members = directoryIds.map(([id, knownDirectoryId]) => [id, { directoryId: knownDirectoryId, role: ROLE.voter, address: '' }] as const);
+  const members = directoryIds.map(
+    ([id, knownDirectoryId]) => [id, { directoryId: knownDirectoryId, role: ROLE.voter, address: '' }] as const,
+  );
   return { ...initial, members: new Map(members) };
 }
 
@@ -76,8 +85,12 @@ function replica(
   });
 }
 
-const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint8Array, ownDirectoryId = directoryId(id)): Membership =>
-  replica(id, founders, { blank: true, saved, ownDirectoryId });
+const uninitializedNode = (
+  id: number,
+  founders: readonly number[],
+  saved?: Uint8Array,
+  ownDirectoryId = directoryId(id),
+): Membership => replica(id, founders, { blank: true, saved, ownDirectoryId });
 
 test('a standalone store is admitted without confirmation from any peer', () => {
   const standalone = uninitializedNode(1, [1]);
@@ -106,7 +119,10 @@ test('a saved configuration overrides the initial cluster option, and a configur
     ]),
   );
   const a = replica(1, [1, 2, 3, 4], { saved });
-  assert.deepEqual([a.ids, a.directoryIdOf(2), a.directoryIdOf(3), a.directoryIdOf(4)], [[1, 2, 3], directoryId(22), null, undefined]);
+  assert.deepEqual(
+    [a.ids, a.directoryIdOf(2), a.directoryIdOf(3), a.directoryIdOf(4)],
+    [[1, 2, 3], directoryId(22), null, undefined],
+  );
   assert.deepEqual(
     a.adopt(
       conf([
@@ -214,10 +230,17 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
       [5, directoryId(5)],
     ]),
   );
-  assert.deepEqual([a.directoryIdOf(3), a.durableDirectoryIdOf(3)], [null, null], 'the id is not used before it is durable');
+  assert.deepEqual(
+    [a.directoryIdOf(3), a.durableDirectoryIdOf(3)],
+    [null, null],
+    'the id is not used before it is durable',
+  );
   a.adoptSnapshotConf(decodeGroupConf(bytes), 5);
   assert.ok(a.onSaved(bytes));
-  assert.deepEqual([a.directoryIdOf(2), a.durableDirectoryIdOf(3), a.directoryIdOf(4), a.directoryIdOf(5)], [directoryId(2), directoryId(3), null, undefined]);
+  assert.deepEqual(
+    [a.directoryIdOf(2), a.durableDirectoryIdOf(3), a.directoryIdOf(4), a.directoryIdOf(5)],
+    [directoryId(2), directoryId(3), null, undefined],
+  );
 });
 
 // Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
@@ -234,13 +257,21 @@ test('of two data directories with the same node id, at most one is ever admitte
           const a = replicas.get((x % n) + 1);
           const b = replicas.get((y % n) + 1);
           if (a === undefined || b === undefined || a === b) continue;
-          const knownDirectoryId = b.directoryIdOf(a.id);
-          const knownToA = a.directoryIdOf(b.id);
-          // The connection is rejected.
-          if ((knownDirectoryId !== null && knownDirectoryId !== a.directoryId) || (knownToA !== null && knownToA !== b.directoryId)) continue;
+          const idKnownToB = b.directoryIdOf(a.id);
+          const idKnownToA = a.directoryIdOf(b.id);
+          // The connection is rejected, because one side has recorded another directory id for the other.
+          if (
+            (idKnownToB !== null && idKnownToB !== a.directoryId) ||
+            (idKnownToA !== null && idKnownToA !== b.directoryId)
+          )
+            continue;
           const [helloFromA, helloFromB] = [hello(a, b.id), hello(b, a.id)];
-          // The connection is rejected.
-          if ((helloFromA.knownDirectoryId ?? b.directoryId) !== b.directoryId || (helloFromB.knownDirectoryId ?? a.directoryId) !== a.directoryId) continue;
+          // The connection is rejected, because a hello names another directory id for its receiver.
+          if (
+            (helloFromA.knownDirectoryId ?? b.directoryId) !== b.directoryId ||
+            (helloFromB.knownDirectoryId ?? a.directoryId) !== a.directoryId
+          )
+            continue;
           b.onHello(helloFromA);
           a.onHello(helloFromB);
           for (const peer of [a, b]) {

@@ -1,4 +1,5 @@
-// An in-memory implementation of SnapshotFiles. Operations complete only when the test calls `runCallbacks`.
+// An in-memory implementation of SnapshotFiles, the interface through which a replica creates, sends and receives Raft
+// snapshots in chunks. Operations complete only when the test calls `runCallbacks`.
 import { EraftError } from '../../ts/base/errors.js';
 import type { Callback, OfferedSnapshot, SnapshotFiles, SnapshotInfo } from '../../ts/multiraft/snapshot/files.js';
 import type { SnapshotPosition } from '../../ts/raft/index.js';
@@ -34,12 +35,14 @@ function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): 
 
 export class MemorySnapshotFiles implements SnapshotFiles {
   readonly disk: SnapshotDisk;
+  /** The ids of the snapshots that are in use and must not be deleted. */
   readonly pinned: string[] = [];
   /** If set, the next operation fails with this error. */
   nextError: EraftError | null = null;
   /** The snapshot that `create` will produce. */
   nextSnapshot: SnapshotDisk['complete'] = null;
   createCount = 0;
+  /** The chunk numbers that were read, in order. */
   reads: number[] = [];
   installed: SnapshotPosition[] = [];
   #pendingCallbacks: (() => void)[] = [];

@@ -1,3 +1,5 @@
+// The Outbox combines a node's outgoing Raft messages into one frame per peer. A frame's *tail* holds the log entries
+// of its appends, which come from memory (`readTail`) or from an asynchronous disk read (`fetch`).
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type AppendSource, Outbox } from '../../ts/multiraft/peers/outbox.js';
@@ -10,8 +12,8 @@ import type { Network } from '../../ts/transport/network.js';
 const ENTRY_BYTES = 64;
 
 /**
- * An Outbox with a fake log and a network that records what is sent. Entries before `memoryFrom` must be read from
- * disk.
+ * An Outbox with a fake log and a network that records what is sent. Entries before `firstIndexInMemory` must be read
+ * from disk.
  */
 class Fixture {
   readonly sent: { to: number; messages: string[]; tail: string }[] = [];
@@ -25,6 +27,7 @@ class Fixture {
   mayStillSend = true;
   /** The highest index that the follower has acknowledged. */
   ackedIndex = 0;
+  /** The number of reads from the in-memory part of the log. */
   reads = 0;
   connected = true;
 
@@ -57,12 +60,14 @@ class Fixture {
     onSendFailed: (to: number) => this.failedPeers.push(to),
   };
 
+  /** Returns the fake entries `from` to `to`. Entry 3, for example, is `<3>` padded with zeros. */
   bytes(from: number, to: number): Uint8Array {
     const out = Buffer.alloc((to - from + 1) * ENTRY_BYTES);
     for (let i = from; i <= to; i++) out.write(`<${i}>`, (i - from) * ENTRY_BYTES);
     return out;
   }
 
+  /** Completes the oldest disk read. A `status` other than zero is an error code. */
   completeFetch(status = 0): void {
     const { from, to, tag } = this.fetched.shift() ?? { from: 0, to: 0, tag: 0 };
     const bytes = this.bytes(from, to);

@@ -1,4 +1,8 @@
-// Log repair: the conditions under which a replica with a corrupt log may vote again.
+// Log repair: the conditions under which a replica with a corrupt log may vote again. It first learns the terms of
+// enough peers (its *recovery quorum*) from their hellos, the handshakes of their connections, and then catches up from
+// the leader.
+//
+// `repair.advance(raft, isPersisted)` returns true if the repair moved to its next phase.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RecoveryQuorum } from '../../ts/multiraft/membership/recovery-quorum.js';
@@ -10,6 +14,10 @@ import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
+/**
+ * A corruption report. The `maybe` fields are the highest values that the corrupt part may have held, and `known` is
+ * false if the extent of the loss is unknown.
+ */
 const DAMAGE = {
   description: 'frame 7 of 0000000000000001.log',
   maybeIndex: 9,

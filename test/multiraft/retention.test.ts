@@ -1,11 +1,12 @@
-// The log retention policy: up to which index the log is compacted.
+// The log retention policy: up to which index the log is compacted. A limit of -1 means no limit. `trailingLogBytes` is
+// the amount that is kept when a limit is exceeded, and `retainAfterIndex` is the index of a snapshot in transfer.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex, type RetentionInput } from '../../ts/multiraft/log/retention.js';
 
 /**
  * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all entries
- * and the slowest member has 20.
+ * and the slowest member has 20 (`compactionLimit`).
  */
 function compactionIndexFor(
   overrides: Partial<Omit<RetentionInput, 'limits' | 'raft'>> &

@@ -11,6 +11,7 @@ import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js'
 import type { Network } from '../../ts/transport/network.js';
 import { emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
 
+/** A frame on the simulated network. `head` is the encoded message, and `tail` holds the bytes of a chunk. */
 export interface SentFrame {
   readonly from: number;
   readonly to: number;
@@ -25,19 +26,26 @@ export class SnapshotHarness {
   readonly clock = new ProcessClock(this.time);
   readonly inFlight: SentFrame[] = [];
   readonly allSent: SentFrame[] = []; // Every frame sent so far, including delivered ones.
+  /** Followers for which the sender reported a complete transfer to the Raft core, with `offerSnapshot`. */
   readonly offered: number[] = [];
+  /** Followers for which the sender reported a failed transfer. */
   readonly failed: number[] = [];
   readonly down = new Set<number>();
   readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
   readonly disks = new Map<number, MemorySnapshotFiles>();
   readonly limits: NodeLimits;
+  /** The length of every peer's send queue, as reported to the sender. */
   queuedBytes = 0;
+  /** How often the sender has requested that a new snapshot is created. */
   snapshotRequests = 0;
+  /** The followers' commit index. */
   commit = 0;
+  /** The first index of the leader's log. */
   firstIndex = 1;
   sender: SnapshotSender;
   readonly traffic: SnapshotTraffic;
+  /** The leader's snapshot files. `followerFiles` has those of the followers. */
   files: MemorySnapshotFiles;
   readonly needingSnapshot = new Set<number>();
 
@@ -145,6 +153,7 @@ export class SnapshotHarness {
       send: (to: number, sealed: Uint8Array, tail: readonly Uint8Array[]) => {
         if (this.down.has(to) || this.down.has(from) || this.queueFull.has(to)) return false;
         const frame = Buffer.concat(tail);
+        // Byte 12 of a frame is its kind.
         const sent = { from, to, kind: sealed[12] ?? 0, head: sealed.subarray(PEER_PREFIX_BYTES), tail: frame };
         this.inFlight.push(sent);
         this.allSent.push(sent);

@@ -1,5 +1,6 @@
-// Log retention during snapshot catch-up. If compaction makes a snapshot obsolete, the leader retains more log and
-// sends the next snapshot faster.
+// Log retention during snapshot catch-up. If the log is compacted past a snapshot before the follower has caught up,
+// the snapshot is obsolete. The leader then multiplies its log size limit (`logLimitFactor`) and the snapshot rate
+// limit (`rateLimitFactor`) for the next attempt. The argument 2 in the calls below is the follower's id.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compactionIndex } from '../../ts/multiraft/log/retention.js';
@@ -9,8 +10,7 @@ const MiB = 2 ** 20;
 
 /**
  * Simulates a catch-up with entries of 1 MiB, a snapshot of 60 MiB, and a follower that receives about 50 MiB of log
- * per second. The rate arguments are in MiB per second. Returns the number of snapshots needed, or undefined if 50 were
- * not enough.
+ * per second. Returns the number of snapshots needed, or undefined if 50 were not enough.
  */
 function snapshotsToCatchUp(
   writtenPerSecond: number,

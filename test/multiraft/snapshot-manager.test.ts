@@ -1,4 +1,5 @@
-// SnapshotManager: creating and installing snapshots. Transfers are tested in snapshot-transfer.test.ts.
+// SnapshotManager: creating and installing a replica's snapshots. It must coordinate with the Applier, which writes
+// committed entries to the store asynchronously, in *apply batches*. Transfers are tested in snapshot-transfer.test.ts.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -16,7 +17,9 @@ import { diskWithSnapshot, emptyDisk, MemorySnapshotFiles, type SnapshotDisk } f
 
 class Fixture {
   readonly clock = new ProcessClock(new VirtualTime());
+  /** The last index of each apply batch that was submitted. */
   readonly applyCalls: number[] = [];
+  /** The applied index that the fake store reports. The test advances it to complete an apply batch. */
   applied = 10;
   readonly events: string[] = [];
   readonly files: MemorySnapshotFiles;
@@ -65,6 +68,7 @@ class Fixture {
     this.applier.run(() => false);
   }
 
+  /** Simulates one iteration of the event loop. */
   turn(): void {
     this.files.runCallbacks();
     this.applier.pollProgress(this.applied);

@@ -1,4 +1,6 @@
-// Snapshot transfers from a leader's node to its followers' nodes, over a network that the test controls.
+// Snapshot transfers from a leader's node to its followers' nodes, over a network that the test controls. The sender
+// offers a snapshot, and then sends it in chunks, which the receiver acknowledges. `diskWithSnapshot` takes the
+// snapshot's index, term, number of chunks and chunk size.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';

@@ -1,3 +1,5 @@
+// TermGuard rejects messages with an implausibly high term. It allows a jump of 2^32 terms, plus one per elapsed
+// millisecond.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TermGuard } from '../../ts/multiraft/peers/term-guard.js';

@@ -1,4 +1,8 @@
-// Unit tests of the components that a turn uses: proposal batching, staging, the applier, request tags and deadlines.
+// Unit tests of the components that a node uses in a *turn*, one iteration of its event loop.
+//
+// `Proposals` packs client batches into *records* (encoded log entries with a 56-byte header), and `StagingArea` holds
+// a turn's records until they are written. The `Applier` first *executes* committed entries, which computes their
+// results in memory, and later *applies* them, which writes them to the store in batches.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -82,13 +86,13 @@ test('staged records with the same index are distinguished by their term', () =>
 test('a follower defers apply until a size limit, a timeout or a waiting request, and never passes the allowed index', () => {
   const time = new VirtualTime();
   const applyCalls: [number, boolean][] = [];
-  const evaluated: number[] = [];
+  const executeCalls: number[] = [];
   let appliedIndex = 0;
   let inline = true;
   const machine = {
-    execute: (_: number, to: number) => evaluated.push(to) > 0,
-    apply: (_: number, to: number, results: boolean) => {
-      applyCalls.push([to, results]);
+    execute: (_: number, to: number) => executeCalls.push(to) > 0,
+    apply: (_: number, to: number, wantResults: boolean) => {
+      applyCalls.push([to, wantResults]);
       if (inline) appliedIndex = to;
       return inline;
     },
@@ -119,7 +123,7 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     'a waiting write and a read trigger an apply',
   );
   assert.deepEqual(applyCalls.slice(1), [[5, false], [6, false], [7, true]]); // biome-ignore format: one line
-  assert.deepEqual(evaluated, []);
+  assert.deepEqual(executeCalls, []);
   assert.equal(
     applier.run(() => true),
     false,
@@ -136,7 +140,7 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     );
   }
   assert.equal(applyCalls.at(-1)?.[0], 9, 'at most two apply batches are in flight');
-  assert.deepEqual(evaluated, [10], 'execution does not wait for an apply batch');
+  assert.deepEqual(executeCalls, [10], 'execution does not wait for an apply batch');
   assert.equal(applier.applied, 7, 'a submitted batch does not count as applied');
   appliedIndex = 9;
   assert.ok(applier.pollProgress(1));
@@ -150,7 +154,7 @@ test('a leader executes each committed entry once and immediately, and applies e
   const calls: [string, number, boolean?][] = [];
   const machine = {
     execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
-    apply: (_: number, to: number, results: boolean) => calls.push(['apply', to, results]) > 0,
+    apply: (_: number, to: number, wantResults: boolean) => calls.push(['apply', to, wantResults]) > 0,
     appliedIndex: () => 0,
   } as unknown as StateMachine;
   let wakeups = 0;
@@ -220,8 +224,8 @@ test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
 });
 
 test('the applier reports backpressure while more than four executions are pending', () => {
-  let evaluated = 0;
-  const machine = { execute: () => false, executedIndex: () => evaluated } as unknown as StateMachine;
+  let executedIndex = 0;
+  const machine = { execute: () => false, executedIndex: () => executedIndex } as unknown as StateMachine;
   const applier = new Applier(
     machine,
     1,
@@ -238,9 +242,9 @@ test('the applier reports backpressure while more than four executions are pendi
   applier.allowUpTo(5, 1);
   applier.run(() => true);
   assert.equal(applier.isBehind, true);
-  evaluated = 1;
+  executedIndex = 1;
   assert.equal(applier.isBehind, false);
-  evaluated = 5;
+  executedIndex = 5;
   assert.equal(applier.isBehind, false);
   applier.stop();
 });

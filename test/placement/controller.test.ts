@@ -1,4 +1,5 @@
-// The commands that the placement controller sends to a cluster that never executes them.
+// The placement controller moves shards (key ranges, one Raft group each) to their target nodes. These tests check the
+// commands that it sends to a cluster that never executes them.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

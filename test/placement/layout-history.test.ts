@@ -1,4 +1,5 @@
-// The layout history keeps the last 1,000 layouts, and deletes the system keys that they do not need.
+// A *layout* lists the key range and the nodes of every shard. The layout history stores the last 1,000 layouts in
+// system keys (cluster metadata), and deletes the keys that those layouts do not need.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LayoutHistory } from '../../ts/placement/layout-history.js';

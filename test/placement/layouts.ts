@@ -1,4 +1,5 @@
-// Generators of small random clusters for the placement planner, and a brute-force oracle for the optimal plan.
+// Generators of small random clusters for the placement planner, and a brute-force oracle for the optimal plan. The
+// planner decides which nodes hold each shard's replicas, and which of them leads. A leader id of 0 means no leader.
 
 import type { Plan } from '../../ts/placement/plan.js';
 import type { PlanNode, PlanShard } from '../../ts/placement/plan-input.js';
@@ -7,13 +8,16 @@ import { fc } from '../support/fast-check.js';
 export interface Layout {
   readonly nodes: readonly PlanNode[];
   readonly shards: readonly PlanShard[];
+  /** The replication factor. */
   readonly replicas: number;
 }
 
 export interface LayoutFeatures {
+  /** Whether nodes have machine and zone labels. */
   readonly labels?: boolean;
   /** Whether some nodes may be unhealthy or leaving the cluster. */
   readonly faults?: boolean;
+  /** Whether some shards are pinned: an operator has chosen their nodes. */
   readonly pins?: boolean;
   readonly nodesMax?: number;
   readonly shardsMax?: number;
@@ -161,6 +165,7 @@ export function findOptimum(nodes: readonly number[], choices: readonly (readonl
   return all.reduce((a, b) => ((b.sumOfSquares - a.sumOfSquares || b.moves - a.moves) < 0 ? b : a));
 }
 
+/** One possible assignment of a shard: a set of node ids, and the number of moves needed to reach it. */
 export interface Choice {
   readonly ids: readonly number[];
   readonly cost: number;

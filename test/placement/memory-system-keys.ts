@@ -1,7 +1,7 @@
 import type { SystemKeys } from '../../ts/placement/system-keys.js';
 import type { SystemCommand } from '../../ts/proto/system-frames.js';
 
-/** An in-memory implementation of SystemKeys. */
+/** An in-memory implementation of SystemKeys, the replicated key-value pairs that hold the cluster's metadata. */
 export class MemorySystemKeys implements SystemKeys {
   readonly #values: Map<string, string>;
   #counter = 0;

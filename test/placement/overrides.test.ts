@@ -1,4 +1,5 @@
-// Placement overrides across a change of the placement controller.
+// Placement overrides are an operator's choices, such as the nodes or the leader of a shard. The placement controller,
+// which moves to another node on a leader change, persists them. An old controller must not overwrite the new one's.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PlacementOverrides } from '../../ts/placement/overrides.js';

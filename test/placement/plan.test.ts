@@ -1,4 +1,6 @@
-// Compares the placement planner with a brute-force search on small clusters.
+// Compares the placement planner with a brute-force search on small clusters. The planner decides which nodes hold each
+// shard's replicas, and which of them leads. A *layout* is its input: the nodes, the shards and the replication factor.
+// A *pinned* shard is one whose nodes an operator has chosen.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type Plan, planPlacement } from '../../ts/placement/plan.js';
@@ -43,6 +45,7 @@ const availableIds = ({ nodes }: Layout): readonly number[] => nodes.filter(isAv
 const eligibleNodes = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[] =>
   nodes.filter((node) => isAvailable(node) || (node.remainsInCluster && shard.nodes.includes(node.id)));
 
+/** Returns, for each available node, the number of shards for which `has` is true. */
 const counts = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
   availableIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
 const replicaCounts = (layout: Layout): number[] => counts(layout, ({ nodes }, id) => nodes.includes(id));

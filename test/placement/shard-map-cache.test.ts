@@ -1,4 +1,6 @@
-// ShardMapCache: merging shard descriptors that arrive in any order.
+// ShardMapCache is a node's cache of *shard descriptors*: each shard's key range, nodes and leader (0 if unknown). It
+// merges descriptors that arrive in any order. In *anti-entropy*, nodes compare digests and exchange the descriptors
+// that differ.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardMapCache } from '../../ts/placement/shard-map-cache.js';

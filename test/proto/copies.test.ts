@@ -1,4 +1,5 @@
-// Copying byte ranges out of a response buffer.
+// SliceCopier copies byte ranges out of a response buffer. To save allocations, adjacent ranges of up to 1 KiB share
+// one copied chunk of at most 4 KiB.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SliceCopier } from '../../ts/proto/slice-copier.js';

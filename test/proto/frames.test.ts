@@ -1,5 +1,5 @@
-// Round-trip tests of the client frames. The hand-written encoders are also compared with the generated FlatBuffers
-// code.
+// Round-trip tests of the frames between clients and nodes (docs/protocol.md). Each has a 16-byte header and a
+// FlatBuffers body. The hand-written encoders are also compared with the generated FlatBuffers code.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
@@ -29,6 +29,7 @@ const u53 = fc.maxSafeNat();
 const i53 = fc.maxSafeInteger();
 const u32 = fc.nat(0xffff_ffff);
 
+/** A command. `parts` is its number of sub-commands, and `number` its numeric argument. */
 const command = fc.record({
   kind: fc.integer({ min: 1, max: 19 }),
   flags: fc.nat(3),

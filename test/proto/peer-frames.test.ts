@@ -1,3 +1,5 @@
+// Round-trip and corruption tests of the frames between nodes. A frame has a fixed-size *prefix* with lengths and
+// checksums, a *head* with the encoded message, and an optional *tail* with bulk data, such as log records.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
@@ -81,6 +83,7 @@ const outgoing: fc.Arbitrary<OutgoingMessage> = fc
 
 const EMPTY = new Uint8Array(0);
 
+/** Gives the frame a sequence number, verifies its checksums, and returns its head. */
 function headOf(frame: Uint8Array, tail = EMPTY): Uint8Array {
   stampPeerFrameSequence(frame, 5);
   const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
@@ -245,7 +248,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 1;
+    prefix[13] = 1; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };

@@ -1,4 +1,5 @@
-// Encoding, decoding and validation of shard map frames.
+// Encoding, decoding and validation of shard map frames. A shard map lists each shard's start key and Raft group, in
+// key order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareBytes } from '../../ts/base/bytes.js';

@@ -1,3 +1,4 @@
+// The payload of the log entry that splits a shard: the new shard's Raft group, its start key and its configuration.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeSplit, encodeSplit } from '../../ts/proto/split-record.js';

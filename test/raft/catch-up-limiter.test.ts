@@ -1,3 +1,5 @@
+// A leader limits the bytes per tick that it sends to a lagging follower, so that catching up does not slow down new
+// writes. A follower counts as caught up once it lags by at most `CAUGHT_UP_LAG_BYTES`.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type ClusterOptions, ENTRY_BYTES, TestCluster } from './harness.js';

@@ -4,10 +4,10 @@ import type { ReplicaEvent, TestCluster, TestEntry, TestReplica, WireMessage } f
 
 /**
  * Observes a test cluster and throws as soon as a safety property is violated: one from figure 3 of the Raft paper, or
- * one of eraft's numbered safety rules.
+ * one of the numbered safety rules in docs/design-safety.md.
  *
  * The simulated disks are the source of truth. A replica's state and messages are compared with the disk contents that
- * would survive a crash at that moment.
+ * would survive a crash at that moment. A *record* is a log entry together with its payload.
  */
 export class SafetyChecker {
   readonly #cluster: TestCluster;
@@ -15,6 +15,7 @@ export class SafetyChecker {
   readonly #entries = new Map<string, { readonly prevTerm: number; readonly text: string }>(); // Keyed by "term/index".
   readonly #committed: TestEntry[] = []; // Entry i is at position i - 1.
   readonly #votes = new Map<string, ReplicaId>(); // Durable votes, keyed by "replica/term".
+  /** Each replica's last observed commit index. `raft` identifies the RaftNode instance, which a restart replaces. */
   readonly #lastCommits = new Map<ReplicaId, { readonly raft: object; readonly commit: number }>();
   // For each read context, the highest committed index when the read was requested.
   readonly #committedAtRead = new Map<number, number>();
@@ -116,11 +117,11 @@ export class SafetyChecker {
 
   #checkNewlyCommitted(replica: TestReplica, record: TestEntry): void {
     assert.equal(record.index, this.#committed.length + 1, 'entries were committed out of order');
-    const { last, holders: storedOn } = { last: record.index, holders: this.#replicasStoring(record) };
+    const storedOn = this.#replicasStoring(record);
     assert.equal(
       replica.raft.conf.voteResult((id) => storedOn.includes(id)),
       'won',
-      `CommittedOnQuorum: replica ${replica.id} committed ${record.term}/${last}, which is durable only on [${storedOn.join(', ')}]`,
+      `CommittedOnQuorum: replica ${replica.id} committed ${record.term}/${record.index}, which is durable only on [${storedOn.join(', ')}]`,
     );
     this.#committed.push(record);
   }

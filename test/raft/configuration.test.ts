@@ -1,4 +1,5 @@
-// Checks quorums of joint configurations against the definition: a majority of each of the two voter sets.
+// Checks quorums of joint configurations against the definition: a majority of each of the two voter sets. `voters` is
+// the new set, and `outgoing` the old one, which is empty unless the configuration is joint.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Configuration } from '../../ts/raft/configuration.js';

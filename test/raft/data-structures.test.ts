@@ -172,6 +172,7 @@ describe('inflights', () => {
 });
 
 describe('progress', () => {
+  /** Returns the leader's progress record for follower 2 (replication session 1), with the given next index. */
   const newProgress = (next: number) => new Progress(2, 1, next, new Inflights(4, 1_000));
 
   test('in probe state, a rejection is ignored unless it refers to the probe in flight', () => {

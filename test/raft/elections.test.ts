@@ -15,6 +15,7 @@ function expireLeaderLease(cluster: TestCluster, ...ids: number[]): void {
   for (const id of ids) for (let i = 0; i < 10; i++) cluster.raft(id).tick();
 }
 
+/** Adds 9 ticks to the election timeout of 10, so that `expireLeaderLease` does not start an election. */
 const maxJitter = { electionJitter: () => 9 };
 
 describe('elections', () => {

@@ -1,4 +1,5 @@
-// Formats entries, messages and replica state for the output of transcripts.
+// Formats entries, messages and replica state for the output of transcripts, the golden-file tests that transcript.ts
+// runs.
 import type { ProgressStatus } from '../../ts/raft/index.js';
 import { formatConf, type TestCluster, type TestEntry, type TestReplica, type WireMessage } from './harness.js';
 

@@ -1,8 +1,9 @@
-// The test harness for the Raft core: a cluster of RaftNodes, each with a simulated disk (test/raft/test-replica.ts), and the
+// The test harness for the Raft core: a cluster of RaftNodes, each with a simulated disk (test-replica.ts), and the
 // links between them.
 //
 // A link queues messages until the test delivers, reorders, drops or duplicates them. Nothing runs in the background,
-// so the test controls every step.
+// so the test controls every step. As in etcd, a `Ready` is a batch of work that the core hands out: writes, messages
+// and entries to apply. In one *turn*, a replica processes its pending Readys.
 
 import assert from 'node:assert/strict';
 import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPosition } from '../../ts/raft/index.js';
@@ -72,6 +73,7 @@ export class TestCluster {
     while (!this.#slowDisks && replica.pendingWrites.length > 0) this.completeWrites(id);
   }
 
+  /** Makes the replica's oldest `count` writes durable (default: all), notifies its core, and processes its Readys. */
   completeWrites(id: ReplicaId, count?: number): void {
     this.replica(id).completeWrites(count);
     this.replica(id).notifyDurable();

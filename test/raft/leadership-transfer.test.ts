@@ -1,5 +1,8 @@
 // Leadership transfer: the choice of transferee, timing, and failure cases. The message flow is shown in
-// test/raft/transcripts/leadership-transfer.txt.
+// transcripts/leadership-transfer.txt.
+//
+// Replicas report their disk health to the leader, which prefers a healthy transferee. From best to worst, a disk is
+// 'healthy', 'degraded' (recently full or stalled), 'full' or 'stalled' (writes do not complete).
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -8,7 +11,10 @@ import { DEFAULT_CONFIG, TestCluster } from './harness.js';
 
 const ELECTION_TICKS = DEFAULT_CONFIG.electionTicks;
 
-/** Returns a cluster of five in which replica 1 is the leader and has received each follower's disk health. */
+/**
+ * Returns a cluster of five in which replica 1 is the leader and has received each follower's disk health. With
+ * `slowDisks`, a write stays pending until the test completes it.
+ */
 function clusterWithLeader(health: { readonly [id: number]: Health } = {}, slowDisks = false): TestCluster {
   const ids = [1, 2, 3, 4, 5];
   const cluster = new TestCluster({ voters: ids, slowDisks });

@@ -1,5 +1,8 @@
 // The requirements of the Raft paper, by section (Ongaro and Ousterhout 2014, §5.1 to §5.4). Reads are covered in
 // reads.test.ts.
+//
+// `cluster.turn(id)` lets a replica persist its state and send its messages. The message fields that the paper lacks
+// (`session`, `compactionLimit`, `round`, `health`) do not matter here; ts/raft/messages.ts describes them.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -118,7 +121,8 @@ describe('§5.2 leader election', () => {
     assert.deepEqual([...seen], [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
   });
 
-  // Covers one to five voters, with every combination of granted, rejected and missing votes.
+  // Covers one to five voters, with every combination of votes. Each base-3 digit of `combination` is one peer's
+  // response: 0 grants, 1 rejects, and 2 is no response.
   for (const size of [1, 2, 3, 4, 5]) {
     test(`with ${size} voters, a candidate wins with a quorum, loses when none is possible, and otherwise waits`, () => {
       const voters = Array.from({ length: size }, (_, i) => i + 1);

@@ -67,6 +67,7 @@ class RandomRun {
     this.checker.check();
   }
 
+  /** Picks an action by percentage. The argument of `tick` simulates the first tick after a process pause. */
   #randomAction(replica: TestReplica): void {
     const roll = this.#random() * 100;
     if (roll < 40) this.#deliver();
@@ -133,8 +134,8 @@ class RandomRun {
   }
 
   /**
-   * Compacts applied entries. It often ignores the compaction limit, as a node does when its log is too long, so that
-   * followers need snapshots.
+   * Compacts applied entries. It often ignores the compaction limit (the index after which a follower still needs
+   * entries), as a node does when its log is too long, so that followers need snapshots.
    */
   #compact(): void {
     const ignoreLimit = this.#random() < 0.7;

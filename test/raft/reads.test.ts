@@ -1,4 +1,8 @@
 // Linearizable reads with ReadIndex (Raft thesis, §6.4), including regression cases from other implementations.
+//
+// The argument of `readIndex` is the read's *context*, an id that the caller chooses. A *round* is one numbered
+// exchange with the followers, which confirms leadership for a batch of reads. A *session* identifies one period of
+// replication to a follower, and the leader ignores replies from other sessions.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

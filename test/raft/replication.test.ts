@@ -1,5 +1,9 @@
 // Replication edge cases, with the names and scenarios of tests in etcd-io/raft, raft-rs and the MIT 6.824 labs. Longer
 // scenarios are in transcripts/.
+//
+// `cluster.replica(id).propose(text, bytes)` returns the entry's index, or 0 if it is rejected.
+// `cluster.raft(id).propose(bytes)` calls the Raft core directly, which sees only sizes. A *replication session*
+// changes whenever the leader resets a follower's progress, and replies echo it.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

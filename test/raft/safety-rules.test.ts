@@ -1,4 +1,8 @@
-// Tests of the numbered safety rules that the Raft core enforces: 1 to 5, and 8.
+// Tests of the numbered safety rules (docs/design-safety.md) that the Raft core enforces: 1 to 5, and 8.
+//
+// Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. The *log epoch*
+// increases whenever entries are replaced. The *compaction limit* is the highest index that can be compacted without
+// making a follower need a snapshot. `tick(true)` is the first tick after a process pause.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -31,6 +35,7 @@ function append(fields: {
   } as const;
 }
 
+/** Removes replica 1's queued messages to `to`, and returns the successful append replies among them. */
 const acks = (cluster: TestCluster, to: number) =>
   cluster.takeMessages(1, to).filter((m): m is AppendReply => m.type === 'appendReply' && m.granted);
 

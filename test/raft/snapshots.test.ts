@@ -1,6 +1,10 @@
 // Snapshots in the Raft core: when a leader requests one, and how installing one affects a follower's log and
 // acknowledgements. Includes cases from etcd-io/raft (raft_snap_test.go, and the Restore tests of raft_test.go),
 // raft-rs and openraft. Longer scenarios are in transcripts/snapshot-*.txt.
+//
+// The snapshot file is transferred outside the core. `offerSnapshot` reports to the leader that a follower has received
+// the file, and the leader then sends the message that makes the follower install it. The *compaction limit* is the
+// highest index that can be compacted without making a follower need a snapshot.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

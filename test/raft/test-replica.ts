@@ -1,5 +1,5 @@
 // One RaftNode with a simulated disk. The disk completes writes in order when the test requests it, and a crash
-// discards the pending ones.
+// discards the pending ones. As in etcd, the Raft core does no I/O itself, and hands out its work in `Ready` batches.
 
 import assert from 'node:assert/strict';
 import {
@@ -20,7 +20,7 @@ import {
   type SnapshotPosition,
 } from '../../ts/raft/index.js';
 
-/** A log entry with its payload. The Raft core sees only the entry's metadata. */
+/** A log entry with its payload, also called a *record*. The Raft core sees only the entry's metadata. */
 export interface TestEntry extends Entry {
   readonly text: string;
 }
@@ -31,6 +31,7 @@ export type WireMessage = Message & { readonly records?: readonly TestEntry[] };
 interface PendingWrite {
   readonly ready: Ready;
   readonly records: readonly TestEntry[];
+  /** Messages that are sent once this write is durable. */
   readonly heldMessages: WireMessage[];
   /** If set, this write replaces the log and the state machine with a snapshot instead of appending entries. */
   readonly install: SnapshotPosition | null;
@@ -39,6 +40,7 @@ interface PendingWrite {
 /** The state that survives a crash. */
 export interface Disk {
   hardState: HardState;
+  /** The last compacted entry. Its index is 0 if nothing was compacted. */
   compacted: TestEntry;
   /** The configuration at the index of `compacted`. */
   conf?: ConfState;
@@ -108,6 +110,7 @@ export class TestReplica {
   readonly disk: Disk;
   readonly #onEvent: (event: ReplicaEvent) => void;
   readonly #initialConf: ConfState;
+  /** Returns the configuration that a received snapshot contains. */
   readonly #confOf: (snapshot: SnapshotPosition) => ConfState;
   raft: RaftNode;
   alive = true;
@@ -141,6 +144,7 @@ export class TestReplica {
     return this.config.id;
   }
 
+  /** Returns the index of the new entry, or 0 if the proposal is rejected. */
   propose(text: string, bytes = ENTRY_BYTES): number {
     const proposed = this.raft.propose(bytes);
     if ('rejected' in proposed) return 0;

@@ -1,5 +1,5 @@
-// Thrifty replication: a leader sends immediately to the followers that formed the last quorum, and to the deferred
-// followers when flushDeferred is called.
+// Thrifty replication: a leader sends immediately only to the followers that formed the last quorum. The others, the
+// *deferred followers*, receive the entries later, when `flushDeferred` is called.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TestCluster } from './harness.js';

@@ -49,6 +49,7 @@ import {
   type TestReplica,
 } from './harness.js';
 
+/** One block of a transcript: its commands and their expected output. */
 interface Block {
   readonly head: readonly string[]; // The comment and command lines, verbatim.
   readonly commands: readonly string[];

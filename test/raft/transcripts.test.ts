@@ -1,5 +1,6 @@
-// Each transcript records the messages that replicas exchange. `npm test -- raft/transcripts --update` rewrites the
-// files with the current output: review the difference before you commit it.
+// Runs the golden files in transcripts/. Each lists commands for a test cluster and the messages that its replicas
+// exchange (see transcript.ts for the syntax). `npm test -- raft/transcripts --update` rewrites the files with the
+// current output: review the difference before you commit it.
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';

@@ -1,5 +1,6 @@
-// A faulty or malicious peer can send any message, and no message may crash a replica. validateMessage must reject each
-// message that would violate an invariant, and the Raft core must handle all others.
+// A faulty or malicious peer can send any message, and no message may crash a replica. `validateMessage` must reject
+// each message that would violate an invariant, and the Raft core must handle all others. It returns a description of
+// the violation, or '' for a valid message.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -23,7 +24,8 @@ const leaderFields = {
 };
 
 /**
- * Appends that pass the multi-Raft layer's checks: consecutive indexes, and non-decreasing terms up to the message's.
+ * Appends that pass the checks that a node makes before the Raft core sees them: the entries' indexes are consecutive,
+ * and their terms neither decrease nor exceed the message's term.
  */
 const append: fc.Arbitrary<Message> = fc
   .record({

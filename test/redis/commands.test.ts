@@ -1,4 +1,5 @@
-// Tests the replies and the ordering of Redis commands, also after a split. The tests in suite/ cover many more cases.
+// Tests the replies and the ordering of Redis commands, also after the store is split into several shards. suite/ runs
+// Redis's own tests, which cover many more cases.
 import assert from 'node:assert/strict';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/server/redis/dispatch.js';
@@ -10,6 +11,7 @@ import { readText } from '../support/sources.js';
 const assertGolden = goldenFile(import.meta.url);
 const goldenReply = goldenReplies(assertGolden);
 
+/** Each case has commands separated by semicolons, and their RESP replies with each CRLF replaced by a space. */
 const EXPECTED_REPLIES = [
   ['set a 1 nx; set a 2 nx; set a 3 xx get; set b 1 xx; get a', '+OK $-1 $1 1 $-1 $1 3'],
   ['set a 1; set a 2 ifeq 0; set a 2 ifeq 1; delex a ifeq 1; delex a ifeq 2; exists a', '+OK $-1 +OK :0 :1 :0'],
@@ -51,11 +53,14 @@ redisTest('commands return the same replies as Redis', async ({ port, store, red
 redisTest(
   'every logged command is implemented by the state machine, and every command is documented',
   async ({ port, redis }) => {
-    // Check that the pattern used below matches the errors for an unknown command and a wrong argument count.
+    // A logged command is one that goes through the Raft log (`replicated`). If the state machine does not know it, or
+    // expects other arguments, the error contains "from script". First check that this wording is still in use.
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
     for (const [name, { arity, replicated }] of COMMANDS) {
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
+      // A subcommand is named `command|subcommand`. As in Redis, the arity includes the name, and a negative arity is a
+      // minimum.
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
       if (replicated !== undefined)
         assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);

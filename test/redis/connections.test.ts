@@ -71,12 +71,14 @@ redisTest(
     subscriber.write('subscribe c\r\n');
     await once(subscriber, 'readable');
     while ((await redis.publish('c', large)) > 0);
+    // Wait until the metrics show that both clients were disconnected and their memory was released.
     while (!/dropped_total\S* 2\n.*memory_bytes\S* 0\n/s.test(await metrics()));
     for (const socket of [reader, subscriber]) socket.destroy();
   },
   { limits: { redisBytesTotalMax: 12 * MiB } },
 );
 
+/** Permits only key ranges that start with "my". */
 const permits = (permission: Permission): boolean =>
   'keys' in permission && toByteString(permission.keys.first).startsWith('my');
 const access: AccessPolicy = (_, credentials) =>
@@ -113,12 +115,12 @@ redisTest(
     await other.ping();
     await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
     await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
-    const [first, commands] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
+    const [firstMessage, allMessages] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
     const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
-    await first;
-    assert.equal(await Promise.race([commands, other.ping()]), 'PONG');
+    await firstMessage;
+    assert.equal(await Promise.race([allMessages, other.ping()]), 'PONG');
     assert.deepEqual(
-      (await commands).map((message) => message.at(-1)),
+      (await allMessages).map((message) => message.at(-1)),
       ['1', '1', '2', '2'],
     );
     assert.deepEqual(await published, [2, 2]);

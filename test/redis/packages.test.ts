@@ -8,6 +8,10 @@ import { ProcessCluster } from '../support/process-cluster.js';
 import { collectMessages, HOST } from '../support/redis.js';
 import { PACKAGES, type Target, type Workload } from './packages.js';
 
+/**
+ * Starts a three-node cluster. `replaceLeader` kills its leader and waits for a new one. With `useSentinel`, clients
+ * find the leader through the Redis Sentinel commands, which every node implements.
+ */
 async function start(t: TestContext, useSentinel: boolean) {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   const closers: (() => unknown)[] = [];
@@ -38,6 +42,7 @@ for (const useSentinel of [false, true]) {
   test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
     const { target, replaceLeader } = await start(t, useSentinel);
     let [keyCount, isReplaced] = [0, false];
+    // Repeats the workload until a run that began after the failover succeeds, and then checks the data of all runs.
     const runUntilReplaced = async (workload: Workload, firstCheck: Awaited<ReturnType<Workload>>): Promise<void> => {
       const checks = [firstCheck];
       for (let isDone = false; !isDone; await new Promise(setImmediate)) {

@@ -1,4 +1,5 @@
-// Typical workloads for third-party Redis packages, each configured as its documentation describes.
+// Typical workloads for third-party Redis packages, each configured as its documentation describes. packages.test.ts
+// runs them while it kills the leader.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
@@ -27,6 +28,7 @@ import { createStorage } from 'unstorage';
 import redisDriver from 'unstorage/drivers/redis';
 import { HOST as host } from '../support/redis.js';
 
+/** The cluster to which a package connects. */
 export interface Target {
   /** The Redis ports of the followers, which are not killed. */
   readonly ports: readonly number[];
@@ -42,6 +44,7 @@ export type Workload = (name: string) => Promise<() => Promise<void>>;
 
 const Redlock = createRequire(import.meta.url)('redlock'); // The package has no type declarations.
 const HOUR = 3_600_000;
+/** The master name that Sentinel clients ask for. */
 const name = 'mymaster';
 const ignore = (): void => undefined;
 
@@ -92,6 +95,7 @@ function rateLimitWorkload(statusOf: (user: string) => Promise<number>): Workloa
   };
 }
 
+/** Maps the name of each package to a function that connects it and returns its workload. */
 export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Promise<Workload>>> = {
   'ioredis 5': (target) => counterWorkload(ioredis(target)),
   'ioredis 6': (target) => counterWorkload(ioredis(target, 0, Redis6 as unknown as typeof Redis)),

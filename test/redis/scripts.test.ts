@@ -1,4 +1,5 @@
-// Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas.
+// Tests Lua scripts: the available libraries, the cost budget, and determinism across replicas. Every replica runs each
+// script, so a script is limited by a deterministic count of its work, the cost budget, instead of a timeout.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
@@ -118,6 +119,7 @@ test('a script has the same effect on every replica, regardless of the scripts t
     assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
   const client = await cluster.client();
   await run();
+  // Restart a follower after a snapshot, so that its interpreter, unlike the others, has not run the script before.
   await client.compact();
   await cluster.kill((leader % 3) + 1);
   await cluster.start((leader % 3) + 1);

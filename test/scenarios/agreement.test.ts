@@ -1,6 +1,7 @@
-// Log replication tests from MIT 6.824, lab 2B. The lab assumes that the n-th command has index n. In eraft a new
-// leader also appends a no-op entry and a configuration entry, so these tests compare indexes relative to the last
-// entry.
+// Log replication tests from MIT's distributed systems course 6.824, lab 2B. The lab assumes that the n-th command has
+// index n. In eraft a new leader also appends a no-op entry and a configuration entry, so these tests compare indexes
+// relative to the last entry. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns
+// its index.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
@@ -86,16 +87,16 @@ test('ConcurrentStarts2B: concurrent proposals are each committed once, in order
 test('Rejoin2B: uncommitted entries of a partitioned leader are overwritten when it rejoins', async () => {
   await using lab = await RaftHarness.open({ seed: 2205, replicas: 3 });
   lab.commitOne(3);
-  const first = lab.waitForLeader();
-  lab.disconnect(first);
-  const minorityProposals = Array.from({ length: 3 }, () => lab.propose(first)).filter(
+  const firstLeader = lab.waitForLeader();
+  lab.disconnect(firstLeader);
+  const minorityProposals = Array.from({ length: 3 }, () => lab.propose(firstLeader)).filter(
     (proposal): proposal is Proposal => proposal !== null,
   );
   assert.equal(minorityProposals.length, 3);
   lab.commitOne(2);
   const secondLeader = lab.waitForLeader();
   lab.disconnect(secondLeader);
-  lab.connect(first);
+  lab.connect(firstLeader);
   lab.commitOne(2);
   lab.connect(secondLeader);
   lab.commitOne(3);
@@ -106,11 +107,16 @@ test('Rejoin2B: uncommitted entries of a partitioned leader are overwritten when
 test('Backup2B: logs that diverge by 50 entries converge with at most two rejected appends per follower on average', async () => {
   await using lab = await RaftHarness.open({ seed: 2206, replicas: 5 });
   lab.commitOne(5);
-  const first = lab.waitForLeader();
-  const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(first, offset)) as [number, number, number, number];
+  const firstLeader = lab.waitForLeader();
+  const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(firstLeader, offset)) as [
+    number,
+    number,
+    number,
+    number,
+  ];
   lab.disconnect(b, c, d);
-  const uncommitted = proposeSeparately(lab, first, 50);
-  lab.disconnect(first, a);
+  const uncommitted = proposeSeparately(lab, firstLeader, 50);
+  lab.disconnect(firstLeader, a);
   lab.connect(b, c, d);
   for (let i = 0; i < 50; i++) lab.commitOne(3);
 
@@ -119,11 +125,12 @@ test('Backup2B: logs that diverge by 50 entries converge with at most two reject
   lab.disconnect(other);
   uncommitted.push(...proposeSeparately(lab, secondLeader, 50));
   lab.disconnect(b, c, d);
-  lab.connect(first, a, other);
+  lab.connect(firstLeader, a, other);
   for (let i = 0; i < 50; i++) lab.commitOne(3);
   lab.connect(...lab.ids);
   lab.commitOne(5);
   for (const { value } of uncommitted) assert.equal(lab.log.isApplied(value), false);
+  // The bound is three new leaders, times four followers, times two rejections.
   const { rejectedAppends } = lab.trafficSince();
   assert.ok(
     rejectedAppends <= 3 * 4 * 2,

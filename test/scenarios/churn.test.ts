@@ -1,4 +1,6 @@
-// Churn tests from MIT 6.824, lab 2C: clients keep proposing while replicas are partitioned, crash and restart.
+// Churn tests from MIT's distributed systems course 6.824, lab 2C: clients keep proposing while replicas are
+// partitioned, crash and restart. `commitOne(n)` proposes one write, waits until n replicas have applied it, and
+// returns its index.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
 import { type Proposal, RaftHarness } from '../support/simulated/raft-harness.js';
@@ -16,7 +18,7 @@ class ChurnClient {
 
   constructor(lab: RaftHarness, clientIndex: number) {
     this.#lab = lab;
-    this.#pauseMs = 79 + 17 * clientIndex;
+    this.#pauseMs = 79 + 17 * clientIndex; // Different pauses keep the clients out of lockstep.
     this.#propose();
   }
 

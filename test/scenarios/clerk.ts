@@ -1,6 +1,6 @@
-// The client of the MIT 6.824 labs, which call it a clerk. It runs one operation at a time, and retries on each node in
-// rotation until it gets a response. It uses only what docs/protocol.md specifies: all attempts of a write share a
-// session and a sequence number, so the write is applied once.
+// The client of the labs in MIT's distributed systems course 6.824, which call it a clerk. It runs one operation at a
+// time, and retries on each node in rotation until it gets a response. It uses only what docs/protocol.md specifies:
+// all attempts of a write share a session and a sequence number, so the write is applied once.
 import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
@@ -35,12 +35,12 @@ export class Clerk implements Requester {
   readonly #lab: RaftHarness;
   readonly #servers: readonly number[];
   #serverIndex: number;
-  #session = 0;
+  #session = 0; // The session id. Zero until the first write registers a session.
   #sequence = 0;
   #lastAttempt = 0;
   #pending: PendingRequest | null = null;
 
-  /** @param servers - The ids of the nodes that this client can reach. */
+  /** @param nodeIds - The ids of the nodes that this client can reach. */
   constructor(lab: RaftHarness, servers: readonly number[] = lab.ids) {
     this.#lab = lab;
     this.#servers = servers;
@@ -54,6 +54,7 @@ export class Clerk implements Requester {
   submit(operation: Operation, onDone: (value: string) => void): void {
     if (operation.op !== 'get' && this.#session === 0) {
       const onRegistered = (response: DecodedResponse): void => {
+        // The revision of the registration is the new session's id.
         this.#session = response.kind === 'written' ? response.revision : 0;
         this.submit(operation, onDone);
       };
@@ -85,6 +86,7 @@ export class Clerk implements Requester {
     if (operation.op === 'get') return readFrame([operation.key], options);
     const frame =
       operation.op === 'put' ? putFrame([operation], options) : appendFrame(operation.key, operation.value, options);
+    // The last argument acknowledges all earlier writes, so the node may discard their stored results.
     stampSession(frame, { id: this.#session, secret: SESSION_SECRET }, sequence, sequence - 1);
     return frame;
   }
@@ -118,6 +120,7 @@ export class Clerk implements Requester {
   reply(frame: Uint8Array): void {
     const attempt = new DataView(frame.buffer, frame.byteOffset).getUint32(REQUEST_ID_OFFSET, true);
     const response = decodeResponse(frame);
+    // Request id 0 marks an unsolicited frame, such as a leader hint.
     if (attempt !== 0) this.#transmit(() => this.#onResponse(attempt, response));
   }
 

@@ -1,4 +1,5 @@
-// Leader election tests from MIT 6.824, lab 2A.
+// Leader election tests from MIT's distributed systems course 6.824, lab 2A. Each test name starts with the name of the
+// test in that lab.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';

@@ -1,5 +1,5 @@
-// The `GenericTest` workload of the MIT 6.824 labs: clients append to and read their own keys under configurable
-// faults.
+// The `GenericTest` workload of the MIT's distributed systems course 6.824 labs: clients append to and read their own
+// keys under configurable faults. Each client uses a `Clerk`, which retries an operation until it completes.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';

@@ -1,4 +1,6 @@
-// Key-value service tests from MIT 6.824, lab 3A, and tests of reads on a deposed leader.
+// Key-value service tests from MIT's distributed systems course 6.824, lab 3A, and tests of reads on a deposed leader.
+// A `Clerk` is the labs' client, which retries an operation until it completes. Its optional second argument lists the
+// nodes that it can reach.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';

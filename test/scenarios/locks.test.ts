@@ -1,4 +1,6 @@
-// Distributed locks, tested with the production client and nodes in virtual time.
+// Distributed locks, tested with the production client and nodes in virtual time. A lock is a key with a TTL that its
+// holder renews. Its `token` is a fencing token, the revision at which it was acquired, and its `lost` signal aborts if
+// the holder loses it. `splits: ''` starts the cluster with one shard, and `textKv` is the default client.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';

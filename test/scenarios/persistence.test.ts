@@ -1,4 +1,5 @@
-// Persistence tests from MIT 6.824, lab 2C. Each crash is a power failure, which loses unsynced writes.
+// Persistence tests from MIT's distributed systems course 6.824, lab 2C. Each crash is a power failure, which loses
+// unsynced writes. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index.
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';

@@ -1,4 +1,5 @@
-// Harder variants of the MIT 6.824 persistence tests, and the exact scenario of Figure 8 in the Raft paper.
+// Harder variants of the MIT's distributed systems course 6.824 persistence tests, and the exact scenario of Figure 8
+// in the Raft paper. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -96,6 +97,7 @@ test('Figure 8: an entry from an earlier term is not committed by reaching a maj
   await lab.crash(s5);
 
   // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends with later entries are dropped.
+  // Appends that do not match the follower's log are delivered, so that the leader can find the point of divergence.
   lab.shouldDrop = (message) =>
     message.type === 'append' &&
     message.from === s1 &&

@@ -1,4 +1,5 @@
-// A workload in which all clients share the same keys, checked with the linearizability checker.
+// A workload in which all clients share the same keys, checked with the linearizability checker. Each client uses a
+// `Clerk`, which retries an operation until it completes.
 import assert from 'node:assert/strict';
 import { checkHistory, explain, HistoryRecorder, type Input } from '../simulation/linearizability/index.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
@@ -59,7 +60,7 @@ function inputOf(operation: Operation): Input {
   return operation.op === 'get' ? { op: 'get', keys: [operation.key] } : operation;
 }
 
-/** Runs the labs' `GenericTest` with random keys, and asserts that the recorded history is linearizable. */
+/** Runs three rounds of operations on random keys under faults, and asserts that the recorded history is linearizable. */
 export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<void> {
   await using lab = await RaftHarness.open({
     seed: config.seed,

@@ -1,4 +1,5 @@
-// The workload of Speed3A and Speed3B in MIT 6.824: the sequential requests of one client must not wait for a tick.
+// The workload of the tests Speed3A and Speed3B in MIT's distributed systems course 6.824: the sequential requests of
+// one client must not wait for a Raft tick.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';

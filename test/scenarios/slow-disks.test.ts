@@ -1,5 +1,6 @@
 // TiKV's asynchronous I/O test cases, on whole nodes: a replica's durable log lags behind its in-memory log. Each test
-// name starts with the name of the TiKV case.
+// name starts with the name of the TiKV case. `commitOne(n)` proposes one write, waits until n replicas have applied
+// it, and returns its index. `outcomeOf` returns '' while a proposal has no response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../support/simulated/frames.js';
@@ -95,7 +96,7 @@ test('read_index_after_transfer_leader: reads from a new leader include acknowle
   assert.ok(!lab.isAppliedOn(proposal, 1), 'the followers must not have applied the entry yet');
   const client = new FrameClient(lab.sim);
   const requests = others.map((id) => client.send(id, readFrame([proposal.value])));
-  lab.runUntil(() => requests.every((request) => client.responses.has(request)), 'answers');
+  lab.runUntil(() => requests.every((request) => client.responses.has(request)), 'all responses');
   for (const request of requests) {
     const response = client.responses.get(request);
     assert.deepEqual(response?.kind === 'values' && response.values, [''], JSON.stringify(response));

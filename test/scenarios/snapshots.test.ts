@@ -1,8 +1,11 @@
-// Tests from MIT 6.824, labs 2D and 3B: the log is compacted, and a replica that misses the compacted entries receives
-// a snapshot.
+// Tests from MIT's distributed systems course 6.824, labs 2D and 3B: the log is compacted, and a replica that misses
+// the compacted entries receives a snapshot.
 //
 // The labs check the log size after every entry. eraft deletes whole WAL segments, so these tests use larger values and
 // state the bound in terms of `maxLogBytes`.
+//
+// `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its index. A `Clerk` is the
+// labs' client, which retries an operation until it completes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
@@ -72,6 +75,7 @@ for (const { name, fault, unreliable } of CASES) {
           }
           lab.commitOne(2, { bytes: VALUE_BYTES });
           lab.run(100); // Let the store flush and the log be compacted.
+          // The extra MiB allows for one WAL segment.
           for (const id of lab.ids) {
             if (lab.isUp(id))
               assert.ok(

@@ -1,5 +1,5 @@
-// Thrifty replication: followers that the quorum does not need receive entries later. A stalled follower must delay
-// writes only briefly.
+// Thrifty replication: the leader sends entries at once only to the followers that it needs for a quorum, and to the
+// others up to `followerDelayMs` later. A delay of 0 turns this off. A stalled follower must delay writes only briefly.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';

@@ -1,5 +1,6 @@
-// Bounds on messages and bytes from MIT 6.824, lab 2B. The labs count RPCs and these tests count messages, so one RPC
-// equals two messages: a request and a response.
+// Bounds on messages and bytes from MIT's distributed systems course 6.824, lab 2B. The labs count RPCs and these tests
+// count messages, so one RPC equals two messages: a request and a response. A *frame* is one network transmission,
+// which can hold several Raft messages. A *turn* is one iteration of a node's event loop.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_HEADER_BYTES, EMPTY_BATCH_BYTES } from '../../ts/proto/command-batch.js';
@@ -14,7 +15,7 @@ const FOLLOWERS = 2;
 const MESSAGES_PER_ROUND = 2 * FOLLOWERS; // One request to each follower, and its response.
 const HEARTBEAT_MS = 100;
 const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // A frame with one message.
-// 64 allows for the key and padding.
+// The overhead of one log entry with one put. 64 bytes allow for the key and padding.
 const RECORD_BYTES = RECORD_HEADER_BYTES + EMPTY_BATCH_BYTES + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
 
 /** Returns the maximum number of heartbeats and heartbeat responses in `ms` milliseconds. */
@@ -69,7 +70,10 @@ test('Count2B: twelve proposals in one turn share one entry, and cost at most 8 
   const { lastIndex } = lab.raft(leader);
   const [start, before] = [lab.now, lab.trafficSince()];
   const proposals = Array.from({ length: 12 }, () => proposeAt(lab, leader));
-  lab.runUntil(() => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)), 'agreement');
+  lab.runUntil(
+    () => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)),
+    'all replicas to apply the proposals',
+  );
   assert.equal(lab.raft(leader).lastIndex, lastIndex + 1);
   const { messages } = lab.trafficSince(before);
   assert.ok(messages <= 2 * MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start), `${messages} messages`);
@@ -81,12 +85,15 @@ test('Count2B: twelve sequential proposals cost at most 84 messages in total, an
   const [start, before] = [lab.now, lab.trafficSince()];
   const proposals = Array.from({ length: 12 }, () => {
     const proposal = proposeAt(lab, leader);
-    lab.runUntil(() => lab.countApplied(lab.waitForEntryId(proposal)?.index ?? 0) > 0, 'commit');
+    lab.runUntil(() => lab.countApplied(lab.waitForEntryId(proposal)?.index ?? 0) > 0, 'the proposal to commit');
     return proposal;
   });
   const indexes = proposals.map((proposal) => lab.waitForEntryId(proposal)?.index ?? 0);
   assert.deepEqual(indexes, indexes.map((_, i) => (indexes[0] ?? 0) + i)); // biome-ignore format: one line
-  lab.runUntil(() => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)), 'agreement');
+  lab.runUntil(
+    () => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)),
+    'all replicas to apply the proposals',
+  );
   const { messages } = lab.trafficSince(before);
   const limit = Math.min(84, 12 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start));
   assert.ok(messages <= limit, `${messages} messages, at most ${limit}`);

@@ -1,4 +1,6 @@
-// Tests from MIT 6.824, lab 2C, on a network that drops 10% of messages, and delays and reorders the others.
+// Tests from MIT's distributed systems course 6.824, lab 2C, on a network that drops 10% of messages, and delays and
+// reorders the others. `commitOne(n)` proposes one write, waits until n replicas have applied it, and returns its
+// index.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
 import type { CommitAttempt } from '../support/simulated/commit-attempt.js';
@@ -15,6 +17,7 @@ for (const seed of seeds(2401, 2402, 2403)) {
       for (let round = 1; round < 50; round++) {
         const awaited = lab.startCommit(1);
         pending.push(...Array.from({ length: 4 }, () => lab.startCommit(1)));
+        // `poll()` returns the entry's index once it is applied, and 0 until then.
         while (awaited.poll() === 0) lab.run(5);
         pending = pending.filter((agreement) => agreement.poll() === 0);
       }

@@ -1,4 +1,7 @@
 // Watches and key expiry while nodes and shards change, tested with the production client and nodes in virtual time.
+// Watches are served from each shard's *change log*, a history of recent changes, and a *cursor* is a position from
+// which a watch can resume. With `initial: true`, a watch first delivers the current values and then a `ready` event.
+// Each character of `splits` is a split key.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
@@ -28,6 +31,7 @@ function collectEvents(watch: Watch<string, string>): string[] {
   return events;
 }
 
+/** Returns the cursor of a watch's first batch, and ends the watch. */
 async function cursorOf(store: ShardedHarness, watch: Watch<string, string>): Promise<string> {
   const batches = watch.batches()[Symbol.asyncIterator]();
   const { value } = await store.runUntilDone(batches.next());
@@ -92,6 +96,7 @@ test('a watch with initial: true misses nothing when keys change and the shard s
     await store.runUntilDone(store.cluster.split(splits[round++] ?? ''));
     await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => kv.increment(key))));
   }
+  // A counter must show consecutive values up to 4. Every other key must appear exactly once.
   for (const [key, values] of valuesByKey)
     assert.ok(key.length === 1 ? '1234'.endsWith(values.join('')) : values.length === 1, `${key}: ${values}`);
 });
@@ -111,9 +116,12 @@ test('an idle watch outlives the change log retention, while an expired cursor g
     store.sim.run(5_000);
   }
   await store.runUntilDone(kv.put('k', 'v'));
-  const newNodes = [false, true].map((initial) => collectEvents(kv.watch({ key: 'k', cursor, initial })));
+  const resumedWatchEvents = [false, true].map((initial) => collectEvents(kv.watch({ key: 'k', cursor, initial })));
   await store.runFor(2_000);
-  assert.deepEqual([idleWatchEvents, ...newNodes], [['k=v'], ['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']]);
+  assert.deepEqual(
+    [idleWatchEvents, ...resumedWatchEvents],
+    [['k=v'], ['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']],
+  );
 });
 
 test('a watch ends when its signal aborts, its iterator returns, or its client closes', async () => {

@@ -1,4 +1,5 @@
-// Tests that both HTTP backends implement the same HTTP contract.
+// Tests that both HTTP backends implement the same HTTP contract. A backend is the library that serves HTTP and
+// WebSocket: `uws` is uWebSockets.js, and `ws` is node:http with the ws package.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
@@ -174,7 +175,7 @@ for (const backendKind of HTTP_BACKENDS) {
       const blocked = deferred();
       const chunk = Buffer.alloc(256 * 1024, 'abcdefgh');
       let chunks = 0;
-      const request = async (_: BackendRequest, response: BackendResponse): Promise<void> => {
+      const stream = async (_: BackendRequest, response: BackendResponse): Promise<void> => {
         response.start(200, { 'Content-Type': 'text/plain' });
         let wasBlocked = false;
         while (chunks < 64 || !wasBlocked) {
@@ -186,7 +187,7 @@ for (const backendKind of HTTP_BACKENDS) {
         }
         response.end();
       };
-      await withBackend({ onRequest: (incoming, response) => void request(incoming, response) }, async (backend) => {
+      await withBackend({ onRequest: (incoming, response) => void stream(incoming, response) }, async (backend) => {
         const clientRequest = httpRequest({ host: '127.0.0.1', port: backend.port, agent: false }).end();
         const [response] = await once(clientRequest, 'response');
         await blocked.promise; // Start reading only after the writer has seen backpressure.

@@ -1,4 +1,5 @@
-// Tests that both HTTP backends treat slow, idle, excess and malformed connections in the same way.
+// Tests that both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws package) treat slow, idle,
+// excess and malformed connections in the same way.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
@@ -161,7 +162,7 @@ for (const backendKind of HTTP_BACKENDS) {
           response.send(408, { Connection: 'close' }, 'late');
         });
       };
-      const body = async (backend: HttpBackend): Promise<void> => {
+      const runClient = async (backend: HttpBackend): Promise<void> => {
         const socket = await connectRaw(backend.port);
         socket.write('PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nslow');
         const error = await failed.promise;
@@ -170,7 +171,7 @@ for (const backendKind of HTTP_BACKENDS) {
         await once(socket, 'close');
         assert.equal(BACKEND_OPTIONS.requestMemory.usedBytes, 0);
       };
-      await withBackend(handler, body, { httpRequestMs: 50 });
+      await withBackend(handler, runClient, { httpRequestMs: 50 });
     });
 
     test('HTTP, WebSocket and idle connections count towards the same limit', () =>
@@ -186,8 +187,8 @@ for (const backendKind of HTTP_BACKENDS) {
           client.ws.terminate();
           for (;;) {
             // Retry until the server has noticed the closed connections.
-            const handler = await http(backend.port, '/').catch(() => undefined);
-            if (handler?.status === 200) break;
+            const response = await http(backend.port, '/').catch(() => undefined);
+            if (response?.status === 200) break;
           }
           const newSockets = await Promise.all([connectRaw(backend.port), connectRaw(backend.port)]);
           for (const socket of newSockets) socket.destroy();
@@ -197,10 +198,10 @@ for (const backendKind of HTTP_BACKENDS) {
 
     test('the idle timeout does not close a connection that is waiting for its response', () => {
       const slow: RequestHandler = (_, response) => void setTimeout(() => response.send(200, {}, 'at last'), 150);
-      const body = async (backend: HttpBackend): Promise<void> => {
+      const runClient = async (backend: HttpBackend): Promise<void> => {
         assert.equal((await http(backend.port, '/')).body.toString(), 'at last');
       };
-      return withBackend(slow, body, { httpIdleMs: 50 });
+      return withBackend(slow, runClient, { httpIdleMs: 50 });
     });
 
     for (const mode of ['whole', 'streamed'] as const) {
@@ -215,14 +216,14 @@ for (const backendKind of HTTP_BACKENDS) {
           }
           void response.finished().then(() => finished.fire(response.aborted));
         };
-        const body = async (backend: HttpBackend): Promise<void> => {
+        const runClient = async (backend: HttpBackend): Promise<void> => {
           const socket = await connectRaw(backend.port);
           socket.pause();
           socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
           assert.equal(await finished.promise, true);
           socket.destroy();
         };
-        await withBackend(handler, body, { httpIdleMs: 100 });
+        await withBackend(handler, runClient, { httpIdleMs: 100 });
       });
     }
   });

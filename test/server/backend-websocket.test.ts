@@ -1,4 +1,5 @@
-// Tests that both HTTP backends implement the same WebSocket contract.
+// Tests that both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws package) implement the same
+// WebSocket contract.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
@@ -80,14 +81,15 @@ for (const backendKind of HTTP_BACKENDS) {
         onDrain: () => undefined,
         onClose: closed.fire,
       });
-      const body = async (backend: HttpBackend): Promise<void> => {
+      const runClient = async (backend: HttpBackend): Promise<void> => {
         const client = await TestWebSocket.open(backend.port);
         client.send(Buffer.alloc(10_001));
         const { code } = await client.closed();
+        // 1009 is "message too big". uWebSockets.js sends no close frame, which the client reports as 1006.
         assert.equal(code, backendKind === 'ws' ? 1009 : 1006);
         await closed.promise;
       };
-      await withBackend({ onOpen }, body, { frameBytesMax: 10_000 });
+      await withBackend({ onOpen }, runClient, { frameBytesMax: 10_000 });
     });
 
     test('when the client does not read, send returns false and the connection is closed', async () => {
@@ -103,7 +105,7 @@ for (const backendKind of HTTP_BACKENDS) {
         onDrain: () => undefined,
         onClose: closed.fire,
       });
-      const body = async (backend: HttpBackend): Promise<void> => {
+      const runClient = async (backend: HttpBackend): Promise<void> => {
         const client = await TestWebSocket.open(backend.port);
         client.ws.pause();
         client.send('go');
@@ -113,7 +115,7 @@ for (const backendKind of HTTP_BACKENDS) {
         await client.closed();
         assert.ok(client.queuedCount <= acceptedFrames);
       };
-      await withBackend({ onOpen }, body, { bufferedBytesMax: 4 * 1024 * 1024 });
+      await withBackend({ onOpen }, runClient, { bufferedBytesMax: 4 * 1024 * 1024 });
     });
 
     test('bufferedBytes grows while the client does not read, and a drain is reported once it does', async () => {

@@ -1,4 +1,5 @@
-// Tests `Client` over the network against a real node, on both HTTP backends.
+// Tests `Client` over the network against a real node, on both HTTP backends (uWebSockets.js, and node:http with ws).
+// The client batches the calls that are made in one turn (one iteration of the event loop).
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client.js';

@@ -1,4 +1,5 @@
-// Tests the state that all connections of a server share: per-turn batching of responses, and the memory limit.
+// Tests `ConnectionHub`, the state that all WebSocket connections of a server share. It batches the responses of each
+// turn (one iteration of the event loop), and limits the memory of requests in flight.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -33,6 +34,7 @@ test('responses of the same turn share one socket write, and those of the next t
   await new Promise(setImmediate);
   node.pending[3]?.respond();
   await new Promise(setImmediate);
+  // Each write is a list of request ids. The first has the two frames of the handshake, whose id is 0.
   assert.deepEqual(writes, [[0, 0], [1, 2, 3], [4]]);
   connection.onClose(1000);
 });

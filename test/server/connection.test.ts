@@ -1,5 +1,10 @@
-// Tests the life cycle of a client's WebSocket connection on both HTTP backends: handshake, limits, backpressure and
-// shutdown.
+// Tests the life cycle of a client's WebSocket connection: handshake, limits, backpressure and shutdown. The server
+// runs in front of a `FakeNode`, on both HTTP backends (`uws` is uWebSockets.js, `ws` is node:http with the ws
+// package). In the handshake, the client sends a hello frame, and the server responds with a welcome frame and a leader
+// frame. A turn is one iteration of the event loop.
+//
+// WebSocket close codes (RFC 6455): 1001 going away, 1002 protocol error, 1003 unsupported data, 1006 closed without a
+// close frame, 1008 policy violation, 1009 message too big.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
@@ -14,6 +19,9 @@ import { CLUSTER_ID, FakeNode, HELLO, writeFrame } from './fake-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
+/**
+ * Reads an error frame, and returns its code and request id. The id is 0 if the error concerns the whole connection.
+ */
 async function nextError(client: TestWebSocket): Promise<[string, number]> {
   const frame = await client.next();
   const header = readFrameHeader(frame);
@@ -21,6 +29,7 @@ async function nextError(client: TestWebSocket): Promise<[string, number]> {
   return [decodeError(frameBody(frame)).code, header.request];
 }
 
+/** Reads the response to a write, and returns its request id. */
 async function nextResponseId(client: TestWebSocket): Promise<number> {
   const header = readFrameHeader(await client.next());
   assert.equal(header.kind, FRAME.writeReply);
@@ -129,6 +138,7 @@ for (const backend of HTTP_BACKENDS) {
       await withServer({}, async (server, node) => {
         node.autoRespond = () => 0;
         const client = await connectWithHandshake(server);
+        // Kind 77 does not exist. The group id is 1 and the request id is 5.
         client.send(encodeFrame(77, 1, 5, 0, new Uint8Array(3)));
         assert.deepEqual(await nextError(client), ['ERAFT_BAD_REQUEST', 5]);
         client.send(writeFrame(6));
@@ -188,6 +198,7 @@ for (const backend of HTTP_BACKENDS) {
       await withServer(limits, async (server, node) => {
         const first = await connectWithHandshake(server);
         const other = await connectWithHandshake(server);
+        // The largest possible frame, whose header takes 16 bytes, leaves 100 bytes of the total limit.
         first.send(writeFrame(1, LIMITS.clientFrameBytesMax - 16));
         await node.waitForPending(1);
         other.send(writeFrame(1, 200));

@@ -53,6 +53,7 @@ export class FakeNode implements ServedNode, ServedService {
 
   handle(frame: Uint8Array, requester: Requester): void {
     const header = readFrameHeader(frame);
+    // The kinds after hello, up to closeReadSnapshot, are the ordinary requests: write, read, scan and status.
     if (header.kind === FRAME.hello) this.#handleHello(frame, requester);
     else if (header.kind <= FRAME.closeReadSnapshot) this.#handleRequest(header, requester);
     else

@@ -1,4 +1,6 @@
-// Tests malformed, slow and excess HTTP requests against a real node, on both HTTP backends.
+// Tests malformed, slow and excess HTTP requests against a real node, on both HTTP backends (`uws` is uWebSockets.js,
+// `ws` is node:http with the ws package). The server limits concurrent requests, and separately downloads (scans and
+// snapshots). A slot is one unit of such a limit.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, test } from 'node:test';
@@ -79,6 +81,7 @@ for (const backend of HTTP_BACKENDS) {
           for (const socket of slowSockets)
             socket.write('PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 10\r\n\r\nhalf');
           assert.equal((await http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })).status, 200);
+          // This read blocks, because it waits for a revision that is never reached.
           const waiting = http(port, `/v1/kv/a?consistency=stale&minRevision=${2 ** 50}&timeout=60000`);
           waiting.catch(() => undefined);
           while ((await http(port, '/v1/kv/a')).status !== 429); // Wait until `waiting` occupies the only request slot.

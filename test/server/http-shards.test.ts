@@ -1,4 +1,6 @@
-// Tests /v1/cluster/shards against a real node, on both HTTP backends.
+// Tests /v1/cluster/shards against a real node, on both HTTP backends. The endpoint lists the shards (key ranges, each
+// served by one Raft group) and changes them: `split` divides a shard at a key, `move` pins it to the given nodes,
+// `lead` sets its preferred leader, and `release` returns it to automatic placement.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
@@ -11,6 +13,7 @@ import { withServedNode } from '../support/served-node.js';
 const assertGolden = goldenFile(import.meta.url);
 
 interface ShardsResponse {
+  /** The version of the shard layout. The query parameter `at` selects an earlier version. */
   readonly number: number;
   readonly shards: readonly ShardStatus[];
   readonly code?: string;

@@ -12,6 +12,10 @@ import { startServedNode, stopServedNode, withServedNode } from '../support/serv
 /** A drain timeout longer than the test timeout, so the test fails if shutdown waits for a watch. */
 const LONG_DRAIN = { drainMs: 10 * TEST_TIMEOUT_MS };
 
+/**
+ * Opens a watch whose `next(count)` returns the next events as "type key value". With `initial` in the query, the watch
+ * first reports the existing keys and then a `ready` event.
+ */
 function openWatch(port: number, query: string) {
   const source = new EventSource(`http://127.0.0.1:${port}/v1/watch?${query}`);
   const events = on(source, 'message');
@@ -37,7 +41,7 @@ for (const backend of HTTP_BACKENDS) {
           const { port, address } = served.server;
           await http(port, '/v1/kv/a1', { method: 'PUT', body: 'x' });
           await using client = await Client.connect(address);
-          const next = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
+          const clientEvent = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
           await client.put('b', '');
           using events = openWatch(port, 'prefix=a&initial');
           assert.deepEqual(await events.next(2), ['put a1 x', 'ready']);
@@ -45,7 +49,7 @@ for (const backend of HTTP_BACKENDS) {
           served = await startServedNode(backend, dir, LONG_DRAIN, port);
           await http(port, '/v1/kv/a2', { method: 'PUT', body: 'y' });
           assert.deepEqual(await events.next(1), ['put a2 y']);
-          assert.equal((await next).value.value, 'y');
+          assert.equal((await clientEvent).value.value, 'y');
         } finally {
           await stopServedNode(served);
         }
@@ -75,6 +79,8 @@ for (const backend of HTTP_BACKENDS) {
     test('a malformed cursor or a cursor from another cluster is rejected', () =>
       withServedNode(backend, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
+        // A cursor is `clusterId~endKey~group.position.firstKey.nextKey~...`, with one such part per shard and keys
+        // in base64url ('YQ' is "a", 'Yg' is "b").
         const withCursor = async (query: string, positions: string) =>
           (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${positions}` })).status;
         assert.equal(

@@ -1,4 +1,5 @@
-// Tests the HTTP API of docs/http.md against a real node, on both HTTP backends.
+// Tests the HTTP API of docs/http.md against a real node, on both HTTP backends (uWebSockets.js, and node:http with
+// ws).
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
@@ -14,8 +15,10 @@ const assertGolden = goldenFile(import.meta.url);
 interface ErrorBody {
   readonly code: string;
   readonly message: string;
+  /** Whether a failed write is known to be `not-applied`, or is `unknown`. Null if the request was a read. */
   readonly outcome: string | null;
   readonly retryable: boolean;
+  /** The conditions that did not hold, each with the current entry of its key. */
   readonly failed?: readonly unknown[];
   readonly bytesMax?: number;
 }
@@ -97,9 +100,9 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await post('/v1/kv/n?op=increment')).json.value, 1);
         assert.equal((await post('/v1/kv/n?op=increment', '41\n')).json.value, 42);
         assert.equal((await post('/v1/kv/n?op=increment', '-50')).json.value, -8);
-        const source = await post('/v1/kv/log?op=increment');
+        const notANumber = await post('/v1/kv/log?op=increment');
         assert.deepEqual(
-          [source.status, source.json.code, source.json.outcome],
+          [notANumber.status, notANumber.json.code, notANumber.json.outcome],
           [409, 'ERAFT_NOT_A_NUMBER', 'not-applied'],
         );
         assert.equal((await post('/v1/kv/n?op=increment', '1.5')).status, 400);
@@ -269,6 +272,7 @@ for (const backend of HTTP_BACKENDS) {
     test('without a leader, writes and reads fail at their timeout, as do stale reads on a node without data', () =>
       withTempDir(async (dir) => {
         const server = await Server.listen({ server: backend });
+        // Node 2 never starts, so there is no quorum.
         const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:9' };
         const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
         server.serve(replica);

@@ -1,4 +1,5 @@
-// A session stays in the shard where it was opened, but it can write to the keys of any shard.
+// Tests idempotent HTTP writes across shards. An Idempotency-Key names a client session (Raft thesis, §6.3) and a
+// sequence number. The session stays in the shard where it was opened, but it can write to the keys of any shard.
 import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';

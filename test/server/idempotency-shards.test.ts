@@ -1,4 +1,6 @@
-// Tests idempotency keys in a store with several shards. Each session belongs to one shard.
+// Tests idempotency keys in a store with several shards. An idempotency key has the form
+// `[group.]sessionId-secret-sequence`. It names a client session (Raft thesis, §6.3), which is stored in the Raft group
+// of one shard, and the number of a write in that session.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';

@@ -1,5 +1,6 @@
 // Tests that a request with an Idempotency-Key is executed once, even if it is repeated concurrently, after a restart
-// or at another node.
+// or at another node. The key has the form `<session>-<sequence>`: a client session (Raft thesis, §6.3) from POST
+// /v1/sessions, and the number of the write in that session. The session itself is written as `<id>-<secret>`.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
@@ -23,7 +24,7 @@ interface ResponseBody {
 
 type JsonResponse = HttpResponse & { readonly json: ResponseBody };
 
-async function session(port: number): Promise<string> {
+async function openSession(port: number): Promise<string> {
   const opened = await httpJson<{ session: string; idempotencyKey: string }>(port, '/v1/sessions', { method: 'POST' });
   assert.equal(opened.status, 201);
   assert.equal(opened.json.idempotencyKey, `${opened.json.session}-1`);
@@ -42,7 +43,7 @@ for (const backend of HTTP_BACKENDS) {
   describe(`Idempotency-Key on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('concurrent duplicates are executed once and get the same response', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await session(port);
+        const sessionId = await openSession(port);
         const duplicates = await Promise.all(Array.from({ length: 10 }, () => increment(port, `${sessionId}-1`)));
         for (const duplicate of duplicates)
           assert.deepEqual([duplicate.status, duplicate.json], [200, duplicates[0]?.json]);
@@ -54,7 +55,7 @@ for (const backend of HTTP_BACKENDS) {
 
     test('a retry returns the original result for every kind of write, including failed writes', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await session(port);
+        const sessionId = await openSession(port);
         const firstResponses: JsonResponse[] = [];
         const sendAll = async (): Promise<JsonResponse[]> => {
           const transaction = JSON.stringify({ when: [{ key: 'k', exists: true }], ops: [{ increment: 'm', by: 2 }] });
@@ -88,7 +89,7 @@ for (const backend of HTTP_BACKENDS) {
 
     test('a sequence gap, an unknown session, a malformed key and an outdated key are rejected without a write', () =>
       withServedNode(backend, async ({ server: { port } }) => {
-        const sessionId = await session(port);
+        const sessionId = await openSession(port);
         const gap = await increment(port, `${sessionId}-2`);
         assert.deepEqual([gap.status, gap.json.code, gap.json.outcome], [409, 'ERAFT_SEQUENCE_GAP', 'not-applied']);
         const unknownSession = await increment(port, `1000${sessionId}-1`);
@@ -116,7 +117,8 @@ for (const backend of HTTP_BACKENDS) {
     test("a guessed session id does not give access to another client's session", () =>
       withServedNode(backend, async ({ server: { port, address } }) => {
         const client = (await Client.connect(address)).as('utf8', 'utf8');
-        await client.put('k', 'first'); // The client's session id is now one of the ids that are guessed below.
+        // Opens the client's session. The loop below guesses its id, but not its secret.
+        await client.put('k', 'first');
         for (let id = 1; id <= 4; id++) {
           const guessed = await write(port, `${id}-${'1'.repeat(16)}-2`, 'PUT', '/v1/kv/k', 'theirs');
           assert.ok(
@@ -134,7 +136,7 @@ for (const backend of HTTP_BACKENDS) {
       withTempDir(async (dir) => {
         let served = await startServedNode(backend, dir);
         try {
-          const sessionId = await session(served.server.port);
+          const sessionId = await openSession(served.server.port);
           const first = await increment(served.server.port, `${sessionId}-1`);
           await stopServedNode(served);
           served = await startServedNode(backend, dir);
@@ -155,14 +157,14 @@ test('a retry at another node returns the original result, also after the leader
     );
     const cluster = await Promise.all([1, 2, 3].map((id) => startNode(dir, id, peers)));
     try {
-      const sessionId = await session(cluster[0]?.server.port ?? 0);
+      const sessionId = await openSession(cluster[0]?.server.port ?? 0);
       const responses: JsonResponse[] = [];
       for (const { server } of cluster) responses.push(await increment(server.port, `${sessionId}-1`));
       for (const response of responses) assert.deepEqual([response.status, response.json], [200, responses[0]?.json]);
       const leader = cluster.find(({ node }) => node.service.leader.id === node.id);
       assert.ok(leader);
       await stopServedNode({ dir, ...leader });
-      for (const { server, node } of cluster.filter((node) => node !== leader)) {
+      for (const { server, node } of cluster.filter((served) => served !== leader)) {
         let retry = await increment(server.port, `${sessionId}-1`);
         while (retry.status !== 200) {
           assert.equal(retry.json.retryable, true, retry.body.toString());
@@ -172,7 +174,7 @@ test('a retry at another node returns the original result, also after the leader
         await node.ready(10_000);
       }
     } finally {
-      for (const node of cluster) await stopServedNode({ dir, ...node });
+      for (const served of cluster) await stopServedNode({ dir, ...served });
     }
   }));
 

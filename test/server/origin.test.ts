@@ -6,6 +6,7 @@ import { checkOrigin } from '../../ts/server/http/origin.js';
 const originHeaders = (origin: string, host = origin.replace(/.*\/\//, '')) => ({ origin, host });
 const fetchMetadata = (relation: string, dest = 'empty') => ({ 'sec-fetch-site': relation, 'sec-fetch-dest': dest });
 
+/** Each case has the source of a request, whether it is allowed, and its headers. The node advertises db1:2460. */
 const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
   ['a non-browser client', true, { host: 'any.example' }],
   ['the web console at an IPv4 address', true, originHeaders('http://10.0.0.1:2460')],
@@ -37,8 +38,9 @@ const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
 
 for (const [description, isAllowed, headers] of CASES) {
   test(`a request from ${description} is ${isAllowed ? 'allowed' : 'rejected'} on a non-loopback listener`, () => {
+    const isLoopbackOnly = false;
     assert.equal(
-      checkOrigin({ header: (name) => headers[name] ?? '' }, false, () => 'db1:2460') === undefined,
+      checkOrigin({ header: (name) => headers[name] ?? '' }, isLoopbackOnly, () => 'db1:2460') === undefined,
       isAllowed,
     );
   });

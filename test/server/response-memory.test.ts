@@ -1,4 +1,6 @@
-// Tests which clients may receive more responses when unread responses approach the memory limit.
+// Tests `ResponseMemory`, which limits the total size of responses that clients have not read yet. A connection's send
+// capacity is the size of response that it may receive now: 'any', 'small' or 'none'. `sendCapacityFor` takes the
+// unread bytes of that connection, and each `{}` stands for another connection.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';

@@ -6,26 +6,29 @@ import assert from 'node:assert/strict';
 
 export interface BackupEntry {
   readonly value: string;
+  /** The number that the store assigned to the key's last write. */
   readonly revision: number;
 }
 
 const HEADER_BYTES_OFFSET = 12;
-const CONF_LENGTH_OFFSET = 120;
+const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration, which the key range follows
 const BOUND_LENGTHS_OFFSET = 124;
 const CONF_OFFSET = 128;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
+/** The first byte of a row's key gives its kind. This kind holds a client's key and value. */
 const DATA_ROW_KIND = 3;
 const KEY_OFFSET = 1; // within a row's key, after the row kind
-const VALUE_OFFSET = 9; // within a row's value, after the version and the revision
+const VALUE_OFFSET = 9; // within a row's value, after a format version byte and the u64 revision
 
 /**
- * Returns a backup's entries by key. The snapshots' ranges must cover all keys without overlap. An empty end key marks
- * the last one.
+ * Returns a backup's entries by key. The snapshots' ranges must cover all keys without overlap. The last snapshot has
+ * an empty end key.
  */
 export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
   let nextStartKey = '';
+  // `nextStartKey` is empty both before the first snapshot and after the last one.
   for (let offset = 0; offset === 0 || nextStartKey !== ''; ) {
     const { start, end } = readKeyRange(file, offset);
     assert.equal(

@@ -32,7 +32,7 @@ export interface ClientNetworkOptions {
   /** The limits of the nodes' servers. */
   readonly limits: ServerLimits;
   readonly random: () => number;
-  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
+  /** Makes the simulator run pending promise continuations before virtual time advances. */
   readonly onPromiseSettled: () => void;
 }
 
@@ -41,7 +41,10 @@ export class ClientNetwork {
   /** The node that most recently had each address. */
   readonly #lastNodeByAddress = new Map<string, SimulatedNode>();
   readonly #partitions = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
-  /** The header of the last batch of writes that any client sent in a session. The `guess-session` fault uses it. */
+  /**
+   * The header of the last batch of writes that any client sent in a session (which numbers batches to deduplicate
+   * retries). The `guess-session` fault uses it to forge a batch in another client's session.
+   */
   lastBatch: BatchSummary | null = null;
   readonly #connections = new Set<SimulatedConnection>();
   readonly #listeners = new WeakMap<ProcessClock, SimulatedListeners>();
@@ -87,6 +90,7 @@ export class ClientNetwork {
 
   #connectionOptions(client: number, clientClock: ProcessClock, address: string): ConnectionOptions {
     const { time, latencyMs, nodes } = this.options;
+    // A machine determines an address. If its node was removed, the dial goes to that stopped node and is refused.
     const node =
       nodes().find(({ machineId }) => clientAddressOf(machineId) === address) ?? this.#lastNodeByAddress.get(address);
     if (node === undefined) throw new Error(`no node has ever listened at ${address}`);
@@ -164,6 +168,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
   #accept(): void {
     const { hub } = this.#network.listenersOf(this.node);
+    // The server may refuse the HTTP upgrade to a WebSocket.
     const rejection = hub.checkUpgrade();
     if (rejection !== undefined) {
       this.toClient(() => this.break(`HTTP status ${rejection.status}`));
@@ -181,7 +186,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
     this.#network.options.checker.onRequest(this, frame);
     if (frame[0] === FRAME.write) {
       const header = decodeBatchSummary(frameBody(frame));
-      if (header.session !== 0) this.#network.lastBatch = header;
+      if (header.session !== 0) this.#network.lastBatch = header; // 0 means no session
     }
     this.toServer(() => {
       this.#network.options.trace.recordFrame(-this.client, this.node.id, frame);
@@ -189,6 +194,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
     });
   }
 
+  /** Simulates a ping and its pong. */
   ping(): void {
     this.toServer(() => this.toClient(() => this.#events.onActivity()));
   }
@@ -221,7 +227,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
     this.toClient(() => {
       this.#network.options.trace.recordFrame(this.node.id, -this.client, frame);
       onDelivered();
-      this.#events.onMessage(frame, true);
+      this.#events.onMessage(frame, /* binary */ true);
     });
   }
 
@@ -235,7 +241,7 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   }
 }
 
-const ABNORMAL_CLOSURE = 1006;
+const ABNORMAL_CLOSURE = 1006; // the WebSocket close code for a lost connection
 
 /** The server's side of a WebSocket, as the real server code (`ConnectionHub`) sees it. */
 class ServerEnd implements BackendSocket {
@@ -243,6 +249,7 @@ class ServerEnd implements BackendSocket {
   /** Bytes that were sent but have not reached the client yet. */
   bufferedBytes = 0;
   readonly #connection: SimulatedWebSocket;
+  /** Queues incoming frames while the server has paused the connection. */
   readonly #inbox: FrameInbox;
   readonly #bufferedBytesMax: number;
   #events: ConnectionEvents | null = null;
@@ -266,7 +273,7 @@ class ServerEnd implements BackendSocket {
   }
 
   onFrame(frame: Uint8Array): void {
-    if (!this.#inbox.receive(frame, true)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+    if (!this.#inbox.receive(frame, /* isBinary */ true)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
   }
 
   onClientClosed(code = ABNORMAL_CLOSURE): void {
@@ -276,6 +283,7 @@ class ServerEnd implements BackendSocket {
     events?.onClose(code);
   }
 
+  /** Returns false if the connection is closed, or was just terminated because too many bytes are buffered. */
   send(frames: readonly Uint8Array[]): boolean {
     if (this.#events === null) return false;
     for (const frame of frames) {

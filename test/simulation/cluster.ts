@@ -6,13 +6,15 @@ import { MemoryHub } from '../../ts/transport/memory-network.js';
 import { type NodeEnvironment, type NodeObserver, SimulatedNode } from './node.js';
 
 const MiB = 1024 * 1024;
+/** Small WAL segments and caches, so that many nodes fit in one process. */
 const SMALL_STORAGE = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB, memtableBytes: 4 * MiB };
 
 export interface ClusterOptions {
+  /** The node ids of the initial cluster. */
   readonly ids: readonly number[];
   readonly random: () => number;
   readonly options?: Partial<KvNodeOptions>;
-  /** The size of the table of client sessions. */
+  /** The maximum number of client sessions, which deduplicate retried writes. */
   readonly sessionsMax?: number;
   /** Returns the speed of a node's clock relative to virtual time. Default: 1. */
   readonly clockRateOf?: (id: number) => number;
@@ -57,9 +59,9 @@ export class Cluster implements AsyncDisposable {
   }
 
   /**
-   * Adds a node with an empty disk, which sends a join request when it starts.
+   * Adds a node with an empty disk, which asks to join the cluster when it starts.
    *
-   * @param machineId - An unused machine, which determines the node's addresses. Default: a new one.
+   * @param machineId - The number of an unused machine, which determines the node's addresses. Default: a new machine.
    */
   addJoiningNode(join: NonNullable<KvNodeOptions['join']>, machineId = this.#lastMachineId + 1): SimulatedNode {
     const node = new SimulatedNode(machineId, ++this.#nodesCreated, this.#environment, join);
@@ -95,6 +97,7 @@ export class Cluster implements AsyncDisposable {
     return found;
   }
 
+  /** Returns the real node that runs in the simulated node's process. Throws if the process is down. */
   kvNode(id: number): KvNode {
     const { kvNode } = this.node(id);
     if (kvNode === null) throw new Error(`node ${id} is not running`);
@@ -116,8 +119,8 @@ export class Cluster implements AsyncDisposable {
   }
 
   /**
-   * Returns the node that leads the meta group (the Raft group with the cluster's metadata), or 0 if no leader has a
-   * quorum of followers among the running nodes in `among`.
+   * Returns the node that leads the meta group (the Raft group with the cluster's metadata). A leader counts only if a
+   * quorum of the running nodes in `among` follows it. Returns 0 if there is no such leader.
    */
   leader(among: readonly number[] = this.ids): number {
     const rafts = among.flatMap((id) => this.node(id).raft ?? []);

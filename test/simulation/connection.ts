@@ -27,6 +27,7 @@ export abstract class SimulatedConnection {
   protected serverClock: ProcessClock | null = null;
   readonly #options: ConnectionOptions;
   #hasLostData = false;
+  // The latest scheduled arrival in each direction. Later data never arrives before it.
   #lastServerArrivalMs = 0;
   #lastClientArrivalMs = 0;
 
@@ -57,6 +58,7 @@ export abstract class SimulatedConnection {
   /** Connects to the node, and runs `accept` in its current process. Breaks the connection if the node is down. */
   protected dial(accept: () => void): void {
     this.#transmitToServer(() => {
+      // `kvNode` is the real node inside the process, and is null while the process is down.
       const { kvNode, clock: nodeClock } = this.node;
       if (kvNode === null || nodeClock === null) {
         this.toClient(() => this.break('connection refused'));
@@ -68,7 +70,8 @@ export abstract class SimulatedConnection {
   }
 
   /**
-   * Runs `run` in the process that accepted the connection. If another process has replaced it, the connection breaks.
+   * Runs `run` in the process that accepted the connection. If the node has restarted since, the connection breaks. If
+   * the node is down, nothing happens.
    */
   protected toServer(run: () => void): void {
     this.#transmitToServer(() => {
@@ -92,7 +95,8 @@ export abstract class SimulatedConnection {
   }
 
   /**
-   * Runs `run` in the server's process, even across a partition, because a real server detects dead clients with pings.
+   * Runs `run` in the server's process, even across a partition. This models that a real server eventually notices a
+   * dead client, because its pings go unanswered.
    */
   protected notifyServer(run: () => void): void {
     const { time, latencyMs } = this.#options;

@@ -19,8 +19,8 @@ import type { TimeStepper } from './time-stepper.js';
 import type { Store } from './workload.js';
 
 /**
- * These keys sort between the keys of the main workload (workload.ts), so that shard splits separate them. They lie
- * outside the ranges that the main workload deletes.
+ * These keys sort between the keys of the main workload (workload.ts: `l0`, `n0`, `r0`, ...), so that they end up in
+ * different shards. They lie outside the ranges that the main workload deletes.
  */
 const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
 /** Appending this to a key gives a neighboring key in the same shard. */
@@ -32,7 +32,10 @@ const DRIFT_MAX = 0.05;
 
 export interface CoordinationWorkloadDeps {
   readonly options: RunOptions;
-  /** Returns the applied commands of all groups, with each parent before its children. */
+  /**
+   * Returns the applied commands of all Raft groups. A group that was split comes before the groups that were split
+   * from it.
+   */
   readonly appliedCommands: () => readonly AppliedCommand[];
   readonly trace: Trace;
   readonly onUnexpectedError: (error: unknown) => void;
@@ -55,8 +58,8 @@ export class CoordinationWorkload {
   /** The changes that each client's current watch has received. */
   readonly #activeWatches = new Map<Store, ChangesByKey>();
   /**
-   * The completed reads. Each follows a write to the neighboring key, whose log time is a lower bound for the time of
-   * the read.
+   * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
+   * bound for the time of the read. A revision is the number that the store assigns to a write.
    */
   readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
@@ -64,7 +67,7 @@ export class CoordinationWorkload {
 
   constructor(deps: CoordinationWorkloadDeps) {
     this.#deps = deps;
-    this.#prng = new Prng(deps.options.seed, 'services at work');
+    this.#prng = new Prng(deps.options.seed, /* label */ 'services at work');
   }
 
   start(store: Store, clock: ProcessClock): void {
@@ -81,17 +84,17 @@ export class CoordinationWorkload {
     };
     Promise.all([
       repeat(
-        300,
+        /* meanPauseMs */ 300,
         () => this.#isWriting,
         () => this.#writeOrRead(store),
       ),
       repeat(
-        500,
+        /* meanPauseMs */ 500,
         () => this.#isWriting,
         () => this.#lock(store, () => sleepRandom(200)),
       ),
       repeat(
-        100,
+        /* meanPauseMs */ 100,
         () => !this.#abort.signal.aborted,
         () => this.#watch(store, () => sleepRandom(100)),
       ),
@@ -102,13 +105,15 @@ export class CoordinationWorkload {
    * Stops writing, and waits until all TTLs have expired and all watchers have caught up. Rejects with a Violation if a
    * check fails.
    *
-   * @param noShardLost - If false, checks the log once and does not wait.
+   * @param noShardLost - False if a shard has permanently lost its quorum. The log is then checked once, without
+   *   waiting.
    */
   async finish(stepper: TimeStepper, noShardLost: boolean): Promise<void> {
     if (!this.#deps.options.coordinationWorkload || !this.#isWriting) return;
     this.#isWriting = false;
-    for (let round = 0; !this.#checkAgainstLog() && noShardLost; round++) {
-      if (round === 60) throw new Violation('Liveness', 'a key did not expire, or a watcher did not receive a change');
+    for (let waitedSeconds = 0; !this.#checkAgainstLog() && noShardLost; waitedSeconds++) {
+      if (waitedSeconds === 60)
+        throw new Violation('Liveness', 'a key did not expire, or a watcher did not receive a change');
       await stepper.runFor(1_000);
     }
     this.stop();
@@ -125,14 +130,16 @@ export class CoordinationWorkload {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
-    if (this.#deps.options.placementEveryMs > 0 && prng.chance(0.25))
+    const hasShards = this.#deps.options.placementEveryMs > 0;
+    if (hasShards && prng.chance(0.25))
       await store.transact(
         prng
           .shuffled(KEYS)
           .slice(0, 2)
           .map((put) => ({ put, value: `${prng.below(1e6)}` })),
       );
-    else if (prng.chance(0.2)) await store.touch(key, prng.chance(0.8) ? ttlMs : null);
+    else if (prng.chance(0.2))
+      await store.touch(key, prng.chance(0.8) ? ttlMs : null); // null removes the TTL
     else if (prng.chance(0.6))
       await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
     const { revision: neighborRevision } = await store.put(key + NEIGHBOR_SUFFIX, '');
@@ -150,6 +157,7 @@ export class CoordinationWorkload {
     this.#deps.trace.recordEvent(`the lock is acquired with token ${lock.token}`);
     if (previousLock !== undefined && previousLock.token >= lock.token)
       throw new Violation('LockExclusive', `token ${lock.token} was granted after token ${previousLock.token}`);
+    // The `lost` signal aborts when the holder releases the lock or must assume that it has expired.
     if (previousLock?.lost.aborted === false && clocksAgree)
       throw new Violation(
         'LockExclusive',
@@ -166,6 +174,7 @@ export class CoordinationWorkload {
     this.#activeWatches.set(store, changesByKey);
     let cursor: string | undefined;
     do {
+      // With `initial`, the watch starts with the existing keys. A `reset` means that it has skipped changes.
       for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
         for (const change of batch.changes) {
           if (change.type === 'reset')
@@ -224,14 +233,15 @@ function recordChange(changesByKey: ChangesByKey, key: string, revision: number,
 
 /**
  * Computes the expected changes and the live keys from the log. `putTimes` holds the log time of each put, and
- * `expiryTimes` the latest expiry time that it ever had. Both are keyed by `key revision`. A command's `number` is its
- * TTL in ms, or 0 for none.
+ * `expiryTimes` the latest expiry time that the put's value ever had. Both maps are keyed by `${key} ${revision}`. A
+ * command's `number` is its TTL in ms, or 0 for none. A `touch` command changes only the TTL.
  */
 function replayLog(log: readonly AppliedCommand[]) {
   const changesByKey: ChangesByKey = new Map();
   const [putTimes, expiryTimes] = [new Map<string, number>(), new Map<string, number>()];
   const liveKeys = new Map<string, { readonly revision: number; readonly expiresAt: number }>();
-  // A cross-shard transaction may write a key in any group's log, but the key's revisions still increase.
+  // A cross-shard transaction may log a key's write in another group. Sorting by revision restores the order of each
+  // key's writes.
   for (const { kind, key: bytes, value, number, revision, time } of log.toSorted((a, b) => a.revision - b.revision)) {
     const key = Buffer.from(bytes).toString();
     const existing = liveKeys.get(key);

@@ -27,7 +27,12 @@ export function addCount(counts: CrossShardCounts, kind: CrossShardKind, amount 
   counts[kind] = (counts[kind] ?? 0) + amount;
 }
 
-/** Counts a successful call if its keys are in more than one shard. */
+/**
+ * Counts a successful call if its keys are in more than one shard. For a scan, the bounds of its range count as its
+ * keys.
+ *
+ * @param groupOf - Returns the id of the shard that has a key.
+ */
 export function countCall(
   counts: CrossShardCounts,
   input: Input,
@@ -37,10 +42,12 @@ export function countCall(
   const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
   if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;
   if (input.op === 'transact') addCount(counts, isHttp ? 'transactions over HTTP' : 'transactions');
+  // HTTP clients read many keys at once by downloading a backup.
   else if (input.op === 'get') addCount(counts, isHttp && isBackup(input) ? 'backups' : 'getMany');
   else if (input.op === 'scan' && input.snapshot === true) addCount(counts, 'snapshot scans');
 }
 
+/** Counts the commands of cross-shard transactions in the applied log. */
 export function countLoggedCommands(counts: CrossShardCounts, log: readonly AppliedCommand[]): void {
   const countKind = (wantedKind: number): number => log.filter(({ kind }) => kind === wantedKind).length;
   addCount(counts, 'cross-shard commands', log.filter(isCrossShard).length);

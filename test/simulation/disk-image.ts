@@ -5,11 +5,12 @@ import { decodeSplit } from '../../ts/proto/split-record.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { hex } from './shard-range.js';
 
-/** Identifies a log entry. Two records with equal headers have the same bytes. */
+/** Identifies a log entry. Entries with equal headers have the same bytes, because the header includes a checksum. */
 export interface EntryHeader {
   readonly index: number;
   readonly term: number;
   readonly kind: number;
+  /** The revision of the entry's first command. Revisions number a shard's commands consecutively. */
   readonly firstRevision: number;
   /** The number of commands in the entry. */
   readonly count: number;
@@ -65,9 +66,9 @@ export function readEntryHeaders(records: Uint8Array, start: number, end: number
   for (let offset = start; offset < end; ) {
     const kind = view.getUint8(offset + 9);
     const payloadOffset = offset + RECORD_HEADER_BYTES;
-    const end = payloadOffset + view.getUint32(offset + 4, true);
+    const payloadEnd = payloadOffset + view.getUint32(offset + 4, true);
     headers.push({
-      ...(kind === RECORD_KINDS.split ? { split: readSplitInfo(records.subarray(payloadOffset, end)) } : {}),
+      ...(kind === RECORD_KINDS.split ? { split: readSplitInfo(records.subarray(payloadOffset, payloadEnd)) } : {}),
       crc: view.getUint32(offset, true),
       kind,
       index: u64(offset + 16),
@@ -75,7 +76,7 @@ export function readEntryHeaders(records: Uint8Array, start: number, end: number
       firstRevision: u64(offset + 40),
       count: view.getUint32(offset + 48, true),
     });
-    offset = payloadOffset + Math.ceil((end - payloadOffset) / 8) * 8;
+    offset = payloadOffset + Math.ceil((payloadEnd - payloadOffset) / 8) * 8;
   }
   return headers;
 }
@@ -90,8 +91,9 @@ const SESSION_OFFSET = 24;
 const SEQUENCE_OFFSET = 32;
 
 /**
- * Returns the ids of the batches in these records that belong to a session. A record's payload is a series of batches,
- * each with an 8-byte prefix that starts with its length.
+ * Returns the ids of the batches in these records that belong to a session, which numbers a client's batches to
+ * deduplicate retries. A record's payload is a series of batches, each with an 8-byte prefix that starts with its
+ * length.
  */
 export function readBatchIds(records: Uint8Array, start: number, end: number): string[] {
   const view = new DataView(records.buffer, records.byteOffset, records.byteLength);
@@ -129,7 +131,9 @@ export class DiskImage {
    * that a later write had replaced.
    */
   #everSubmitted = new Map<string, EntryHeader>();
+  /** The submissions that are not durable yet, oldest first. */
   #pending: WalSubmission[] = [];
+  /** The entries that the snapshot being installed covers. Null if no installation is in progress. */
   #pendingSnapshot: EntryHeader[] | null = null;
   /**
    * True if a split created the replica and none of its writes is durable yet. A crash may then leave no trace of it.
@@ -151,8 +155,8 @@ export class DiskImage {
   }
 
   /**
-   * Initializes a split child with the parent's log up to the split. Keeps an existing hard state unless its term is
-   * older.
+   * Initializes the replica of a group that a split has created. `prefix` is the parent's log up to the split. Keeps an
+   * existing hard state unless its term is older than that of the split.
    */
   initFromSplit(prefix: readonly EntryHeader[]): void {
     const hardState = { term: prefix.at(-1)?.term ?? 0, vote: 0, commit: prefix.length };
@@ -174,7 +178,7 @@ export class DiskImage {
 
   /**
    * Marks the submissions up to `walSequence` as durable. Terms and votes can become durable earlier than entries, so
-   * they are marked up to `voteSequence`, which may be higher.
+   * terms and votes are marked up to `voteSequence`, which may be higher.
    */
   markDurable(walSequence: number, voteSequence: number): void {
     while (this.#pending.length > 0 && (this.#pending[0] as WalSubmission).walSequence <= walSequence) {
@@ -225,7 +229,7 @@ export class DiskImage {
     image.log = baseLog.slice(0, Math.min(compactedIndex, lastIndex));
     for (let index = image.log.length + 1; index <= lastIndex; index++) {
       const header = this.#everSubmitted.get(`${index}/${termOf(recovered, index)}`);
-      if (header === undefined) break; // never submitted: checkAndRestart() reports it
+      if (header === undefined) break; // never submitted: checkAndReset() reports it
       image.log.push(header);
     }
     image.durable = [...image.log];
@@ -271,6 +275,7 @@ export class DiskImage {
    */
   checkDurableState(term: number, vote: number, lastIndex: number, lastTerm: number): string {
     const allowedHardStates = [this.durableHardState, ...this.#pending.flatMap(({ hardState }) => hardState ?? [])];
+    // A crash may erase a new split child entirely, unless it has durably voted.
     if (this.#isUnsyncedSplitChild && this.durableHardState.vote === 0) allowedHardStates.push(EMPTY_HARD_STATE);
     if (!allowedHardStates.some((expected) => expected.term === term && expected.vote === vote)) {
       const expected = `a vote for ${this.durableHardState.vote} in term ${this.durableHardState.term} was durable`;

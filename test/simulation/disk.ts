@@ -41,6 +41,7 @@ export abstract class SimulatedDisk {
   /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
   #currentDisk = 0;
   #diskCount = 1;
+  /** The random id that the data directory received when it was created. */
   #directoryId = '';
   /** The ids of the node's incarnations, oldest first. */
   readonly #incarnations: string[] = [];
@@ -64,11 +65,13 @@ export abstract class SimulatedDisk {
 
   /**
    * Called when a process has opened the storage. Works out whether the node has detected injected bit rot or a
-   * rollback. A detected rollback shows as a lost incarnation in the node's membership record.
+   * rollback. The membership record is a JSON text in which the node saves what it knows about incarnations. After a
+   * detected rollback, it mentions one of the lost incarnations.
    */
   protected onOpened(storage: Storage): void {
     const { identity, incarnations } = storage;
     const groups = storage.recoveredGroups();
+    // Recovery marks a group as `damaged` if it may have lost acknowledged entries or a vote.
     const isCorrupt = groups.some(({ damaged }) => damaged !== undefined);
     const foundBitRot = isCorrupt && this.bitRot !== '';
     if (foundBitRot) {
@@ -91,7 +94,7 @@ export abstract class SimulatedDisk {
     setMemoryDiskCapacity(this.memoryName, bytes);
   }
 
-  /** Makes the given numbers of upcoming store writes and flushes fail. */
+  /** Makes the next `writes` writes and the next `flushes` flushes of RocksDB fail. */
   failStore(writes: number, flushes: number): void {
     injectStoreFailures(this.memoryName, writes, flushes);
   }
@@ -125,9 +128,10 @@ export abstract class SimulatedDisk {
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
   #lastKnownIncarnation(id: number, directoryId: string): string {
     const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memoryName);
+    // Parses the membership record with the real code, on a read-only stub of the storage.
     const incarnations = new Incarnations(
       { current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined },
-      '',
+      /* fallbackId */ '',
     );
     return incarnations.incarnationsOf(id, directoryId).at(-1) ?? '';
   }
@@ -141,7 +145,7 @@ export abstract class SimulatedDisk {
     this.#currentDisk = disk;
     this.repairing = true; // Set first, because the copy may bring back replicas that were removed after it was made.
     this.tracker.replace(replicas);
-    this.limitCapacity(this.isCapacityLimited ? 1 : -1);
+    this.limitCapacity(this.isCapacityLimited ? /* full */ 1 : /* unlimited */ -1);
   }
 
   /**

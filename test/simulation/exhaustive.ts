@@ -4,6 +4,9 @@
 // types.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
+/** Small enough that unseen revisions never add up to the next integer in the short histories that are checked. */
+const UNSEEN_REVISION_STEP = 1 / 1024;
+
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
 
 /** Executes one operation. Returns its complete output and the resulting store. */
@@ -80,7 +83,7 @@ function entryOf(store: Store, key: string): ObservedEntry | null {
   return store.get(key) ?? null;
 }
 
-/** Assumes ASCII keys. */
+/** Returns the keys in `[first, end)`, where an empty `end` means unbounded. Assumes ASCII keys. */
 function keysInRange(store: Store, range: Input & { op: 'scan' | 'deleteRange' }): string[] {
   const keys = [...store.keys()].filter((key) => key >= range.first && (range.end === '' || key < range.end)).sort();
   if (range.reverse === true) keys.reverse();
@@ -89,7 +92,7 @@ function keysInRange(store: Store, range: Input & { op: 'scan' | 'deleteRange' }
 
 /** Returns whether the history is linearizable. Does not support stale reads or partial scan pages. */
 export function isLinearizable(history: readonly Operation[]): boolean {
-  return hasLegalOrder(history, new Map(), 0, new Set(revisionsIn(history)));
+  return hasLegalOrder(history, new Map(), /* lastRevision */ 0, new Set(revisionsIn(history)));
 }
 
 /**
@@ -103,6 +106,8 @@ function hasLegalOrder(
   lastRevision: number,
   knownRevisions: ReadonlySet<number>,
 ): boolean {
+  // An outcome is either an output, or the string 'unknown' or 'not-applied'. Only operations with an output must be
+  // placed in the order.
   const completed = remaining.filter((op) => typeof op.outcome !== 'string');
   if (completed.length === 0) return true;
   const earliestReturn = Math.min(...completed.map((op) => op.return));
@@ -120,8 +125,8 @@ function hasLegalOrder(
 }
 
 /**
- * Returns the revisions that `op` may have. If none was reported, these are the later ones that appear in the history,
- * and a fractional one that stands for any revision that no client saw.
+ * Returns the revisions that `op` may have. If it reported none, the candidates are the history's revisions above
+ * `lastRevision`, and a fractional revision that stands for any revision that no client saw.
  */
 function candidateRevisions(op: Operation, lastRevision: number, knownRevisions: ReadonlySet<number>): number[] {
   const observed = typeof op.outcome === 'string' ? undefined : op.outcome;
@@ -129,10 +134,13 @@ function candidateRevisions(op: Operation, lastRevision: number, knownRevisions:
     op.input.op === 'get' || op.input.op === 'scan' || observed?.failed !== undefined || observed?.refused === true;
   if (isReadOnly) return [lastRevision];
   if (observed?.revision !== undefined) return observed.revision > lastRevision ? [observed.revision] : [];
-  return [...[...knownRevisions].filter((item) => item > lastRevision), lastRevision + 1 / 1024];
+  return [...[...knownRevisions].filter((item) => item > lastRevision), lastRevision + UNSEEN_REVISION_STEP];
 }
 
-/** Compares only the fields that the client observed, except that success and failure must always match. */
+/**
+ * Compares only the fields that the client observed. However, both outputs must agree on whether a condition was false
+ * (`failed`) and whether the write was invalid for the stored value (`refused`).
+ */
 function outputMatches(observed: Output, actual: Output): boolean {
   if ((observed.failed === undefined) !== (actual.failed === undefined)) return false;
   if ((observed.refused ?? false) !== (actual.refused ?? false)) return false;

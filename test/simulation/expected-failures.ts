@@ -3,7 +3,10 @@ import { EraftError } from '../../ts/base/errors.js';
 import type { DiskFault } from '../../ts/storage/index.js';
 import type { SimulatedNode } from './node.js';
 
-/** `store` means that store writes or flushes fail. The other faults affect operations on WAL and snapshot files. */
+/**
+ * `store` means that writes or flushes of the store (RocksDB) fail. The other faults affect operations on WAL and
+ * snapshot files.
+ */
 export type InjectedFault = DiskFault | 'store';
 
 /** The errors with which a node may fail to start while it has an injected disk fault. */
@@ -13,8 +16,8 @@ const EXPECTED_OPEN_ERRORS: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FA
 export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
 
 /**
- * Classifies a failure of the storage. The native engine reports all of them as ERAFT_FAILED, so only the text tells
- * them apart. expected-failures.test.ts fails if a pattern no longer matches.
+ * Classifies a failure of the storage. The storage engine reports every failure as ERAFT_FAILED, so only the message
+ * tells them apart. expected-failures.test.ts fails if a pattern no longer matches.
  */
 export function failedOperation({ message }: Error): FailedOperation {
   if (/cannot write the store of /.test(message)) return 'store-write';
@@ -48,10 +51,11 @@ export class ExpectedFailures {
     const { failure } = node;
     const faults = this.#faults.get(node);
     if (failure === null) return '';
+    // A full disk (`isCapacityLimited`) is an injected fault too, but is not listed in `#faults`.
     if (faults === undefined && !node.isCapacityLimited) return failure.message;
     if (failure.code !== 'ERAFT_FAILED') return `${failure.code}: ${failure.message}`;
     const hasStoreFault = faults?.has('store') === true;
-    const hasFileFault = node.isCapacityLimited || (faults?.size ?? 0) > Number(hasStoreFault);
+    const hasFileFault = node.isCapacityLimited || [...(faults ?? [])].some((fault) => fault !== 'store');
     const operation = failedOperation(failure);
     const isExpected = {
       'store-write': hasStoreFault,

@@ -41,6 +41,7 @@ export interface Invariant {
   onSplit?(replica: TrackedReplica, child: SplitChild): void;
   /** Called when a node has opened its disk. `recovered` is null if the disk has no state for the group. */
   onRecovered?(replica: TrackedReplica, recovered: RecoveredLog | null): void;
+  /** Called when a replica submits entries or its hard state to the write-ahead log. */
   onSubmit?(replica: TrackedReplica, submission: WalSubmission): void;
   /** Called when a replica sends a Raft message. */
   onSend?(from: TrackedReplica, message: Message): void;
@@ -49,8 +50,8 @@ export interface Invariant {
   /** Called when a node sends a frame to a client, whether or not it arrives. */
   onResponse?(connection: object, frame: Uint8Array): void;
   /**
-   * Called at the end of a sharded run, once for each applied command, with the id of its client batch as
-   * `group/session/sequence`.
+   * Called at the end of a run with several shards, once for each applied command. `batch` identifies the client's
+   * batch of commands that contained it, as `group/session/sequence number`.
    */
   onBatchApplied?(batch: string): void;
   /** Called after every event on the replica's node, while the node is up. */
@@ -89,7 +90,7 @@ export class GroupChecker implements GroupContext {
   readonly #afterEventHooks: readonly WithHook<'afterEvent'>[];
   readonly #deepCheckHooks: readonly WithHook<'deepCheck'>[];
 
-  /** A split child receives the parent's log up to the split as `committed`. */
+  /** For a group that a split created, `committed` is the parent's log up to the split. */
   constructor(
     group: number,
     { origin, range, committed }: Pick<GroupChecker, 'origin' | 'committed'> & { readonly range: ShardRange },
@@ -114,6 +115,7 @@ export class GroupChecker implements GroupContext {
 
   commit({ index, term, crc, split }: EntryHeader): void {
     this.committed.push({ term, crc });
+    // Null if the entry is not a split, or if the split key lies outside the group's range.
     const ranges = split === undefined ? null : splitRange(this.rangeAt(index), split.key);
     if (split === undefined || ranges === null) return;
     this.#ranges.push({ from: index, range: ranges.parent });
@@ -125,7 +127,7 @@ export class GroupChecker implements GroupContext {
     return this.#childRanges.get(group);
   }
 
-  /** Returns the child to which a split moved this key, or 0 if there is none. */
+  /** Returns the child group to which a split moved `key` (in hex), or 0 if there is none. */
   childWithKey(key: string): number {
     return [...this.#childRanges].find(([, range]) => containsKey(range, key))?.[0] ?? 0;
   }

@@ -1,5 +1,6 @@
 // Builders for concise test histories. `by(2, 5, 7).get('k', 'b@17')` is a get by client 2 that was called at time 5
-// and returned at time 7. It found value 'b' with revision 17.
+// and returned at time 7. It found value 'b' with revision 17. A revision is the number that the store assigns to a
+// write.
 import type { Change, Condition, Input, ObservedEntry, Operation, Output } from './linearizability/index.js';
 
 /**
@@ -8,6 +9,7 @@ import type { Change, Condition, Input, ObservedEntry, Operation, Output } from 
  */
 export type EntryText = string | null;
 
+/** The keys in `[first, end)`. An empty or omitted bound means unbounded. */
 interface RangeOptions {
   readonly first?: string;
   readonly end?: string;
@@ -16,7 +18,9 @@ interface RangeOptions {
 }
 
 interface ReadOptions {
+  /** Whether a scan must read all keys at one point in time. */
   readonly snapshot?: boolean;
+  /** Whether the read may return old data, though none from before `minRevision`. */
   readonly stale?: boolean;
   readonly minRevision?: number;
 }
@@ -24,6 +28,7 @@ interface ReadOptions {
 export interface OperationBuilder {
   get(key: string, result: EntryText, mode?: ReadOptions): Operation;
   getMany(result: Readonly<Record<string, EntryText>>, mode?: ReadOptions): Operation;
+  /** `more` means that the page ended before the range did. */
   scan(range: RangeOptions & ReadOptions, result: Readonly<Record<string, string>>, more?: boolean): Operation;
   /** A write without `output` has an unknown outcome. */
   put(key: string, value: string, output?: Output): Operation;

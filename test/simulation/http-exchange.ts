@@ -1,4 +1,5 @@
-// One simulated HTTP request and its response, on a dedicated connection.
+// One simulated HTTP request and its response, on a dedicated connection. A clock stands for one process:
+// `clock.poll(run)` runs an I/O callback in it.
 import { EraftError } from '../../ts/base/errors.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/backends/backend.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';
@@ -27,7 +28,10 @@ export interface HttpNetwork {
    */
   traceBytes(from: number, to: number, bytes: Uint8Array): void;
   unregister(connection: SimulatedConnection): void;
-  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
+  /**
+   * Makes the simulator run pending promise continuations, such as those of the HTTP handler, before virtual time
+   * advances.
+   */
   onPromiseSettled(): void;
 }
 
@@ -54,7 +58,7 @@ export class HttpExchange extends SimulatedConnection {
     });
   }
 
-  /** Aborts the request from the client's side. */
+  /** Aborts the request from the client's side. Does not call `done`. */
   abort(): void {
     if (this.closed) return;
     this.closed = true;
@@ -65,12 +69,14 @@ export class HttpExchange extends SimulatedConnection {
     });
   }
 
+  /** Simulates a network failure: aborts the request, and calls `done` with null. */
   break(): void {
     if (this.closed) return;
     this.abort();
     this.clientClock.poll(() => this.#done(null));
   }
 
+  /** Delivers the response to the client. Null means that the server closed the connection without completing one. */
   #respond(response: HttpResponse | null): void {
     this.toClient(() => {
       if (response !== null) this.#network.traceBytes(this.node.id, -this.client, response.body);
@@ -139,6 +145,7 @@ class SimulatedResponse implements BackendResponse {
     return true;
   }
 
+  // There is no backpressure, so these two never wait.
   async drained(): Promise<void> {}
 
   async finished(): Promise<void> {}

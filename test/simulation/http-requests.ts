@@ -34,8 +34,8 @@ export function toHttpRequest(input: Input): HttpRequest | null {
 }
 
 /**
- * A get of more keys than this downloads a backup and reads them from it. HTTP has no other way to read several keys
- * atomically.
+ * HTTP cannot read several keys in one atomic get. A get of more keys than this is therefore simulated by downloading a
+ * backup and looking the keys up in it. Smaller gets of several keys are not supported.
  */
 const BACKUP_KEYS_THRESHOLD = 8;
 
@@ -74,6 +74,7 @@ function conditionalPut(when: readonly Condition[], changes: readonly Change[]):
   if (!('put' in change) || change.put !== condition.key) return null;
   const put = buildRequest('PUT', pathOf(change.put), {}, change.value);
   if ('exists' in condition) return { ...put, headers: { [condition.exists ? 'if-match' : 'if-none-match']: '*' } };
+  // A key's ETag is its revision (the number of its last write) in quotes. Revision 0 means absent, which has no ETag.
   const hasEtag = 'revision' in condition && condition.revision > 0;
   return hasEtag ? { ...put, headers: { 'if-match': `"${condition.revision}"` } } : null;
 }
@@ -85,7 +86,9 @@ function transaction(when: readonly Condition[], ops: readonly Change[]): HttpRe
 interface ResponseBody {
   readonly code?: string;
   readonly message?: string;
+  /** Whether a failed write is known to be not applied, or may have been applied. */
   readonly outcome?: Outcome | null;
+  /** The conditions that did not hold: the index of each, and the current entry of its key. */
   readonly failed?: readonly { readonly index: number; readonly current: ObservedEntry | null }[];
 }
 
@@ -99,7 +102,8 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
   if (input.op === 'get' && status === 200)
     return { entries: [{ value: body.toString(), revision: Number(headers.ETag?.slice(1, -1)) }] };
   if (input.op === 'scan' && status === 200) {
-    const lines = body.toString().split('\n').slice(0, -1);
+    const lines = body.toString().split('\n').slice(0, -1); // every line ends with a newline
+    // The range may also contain keys of coordination-workload.ts, which are not part of the history.
     return { entries: lines.map((line) => JSON.parse(line) as ObservedEntry).filter(isWorkloadEntry) };
   }
   const parsed = JSON.parse(body.toString()) as ResponseBody & Output;
@@ -110,6 +114,7 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
   return { revision, length, value };
 }
 
+/** Converts an error response. A code that only the HTTP API uses is mapped to a client error with the same outcome. */
 function toError({ code, message = '', outcome }: ResponseBody): EraftError {
   if (isErrorCode(code)) return new EraftError(code, message, outcome == null ? {} : { outcome });
   return new EraftError(

@@ -1,5 +1,6 @@
-// Helpers for tests which check that an illegal history is rejected for the right reason. An entry is written as
-// `value@revision` (see history-builders.ts).
+// Helpers for tests which check that an illegal (non-linearizable) history is rejected for the right reason. An entry
+// is written as `value@revision`, where the revision is the number that the store assigned to the write (see
+// history-builders.ts).
 import assert from 'node:assert/strict';
 import { describe as suite, test } from 'node:test';
 import type { AssertGolden } from '../support/golden.js';
@@ -16,12 +17,13 @@ export interface IllegalHistory {
 
 /** The output of a successful write. */
 export const ok = (revision: number): { revision: number } => ({ revision });
+/** The output of a successful write that also returns the entry that it replaced. */
 export const okWithPrevious = (revision: number, previous: EntryText): object => ({
   revision,
   previous: previous === null ? null : parseEntry(previous),
 });
 const parseEntry = (text: string): object => ({ value: text.split('@')[0], revision: Number(text.split('@')[1]) });
-/** The output of a transaction whose first condition failed, and the entry that it found. */
+/** The output of a transaction whose first condition failed. `text` is the entry that the condition found. */
 export const failed = (text: EntryText): object => ({
   failed: [{ index: 0, current: text === null ? null : parseEntry(text) }],
 });
@@ -33,7 +35,7 @@ interface RejectedOptions {
   readonly assertGolden: AssertGolden;
 }
 
-/** Defines one test for each history. */
+/** Defines one test for each history, in a suite that is named after `category`. */
 export function testRejected(
   kind: string,
   cases: readonly IllegalHistory[],
@@ -46,6 +48,7 @@ export function testRejected(
         assert.ok(!verdict.ok && verdict.kind === 'illegal', explain(verdict));
         assertGolden(`${kind}: ${name}`, verdict.violation);
         assert.doesNotMatch(verdict.violation, /\n/);
+        // The verdict must blame one operation, and list it among those involved in the violation.
         assert.ok(verdict.operation !== null && verdict.related.includes(verdict.operation));
         if (!alsoWithoutRevisions || needsRevisions === true) return;
         const verdictWithoutRevisions = checkHistory(withoutRevisions(history), options);

@@ -1,5 +1,6 @@
 // Dispatches the events of a run to the invariants (invariants/), and records the first violation. Each Raft group has
-// its own GroupChecker. The cluster starts with only the meta group, and each shard split adds a child group.
+// its own GroupChecker. The cluster starts with one group, the meta group, which also stores the cluster's metadata.
+// Each shard split adds a child group.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { SplitChild } from '../../ts/storage/index.js';
@@ -22,7 +23,9 @@ export class Violation extends Error {
   }
 }
 
-/** The expensive checks, which read the storage, run on one in this many node checks. */
+/**
+ * The deep checks, which are expensive because they read the storage, run once per this many ordinary checks of a node.
+ */
 const DEEP_CHECK_INTERVAL = 64;
 
 export class InvariantChecker implements ReplicaObserver {
@@ -54,7 +57,7 @@ export class InvariantChecker implements ReplicaObserver {
     this.violation ??= new Violation(invariant, message);
   }
 
-  /** Registers current or future nodes of the cluster. */
+  /** Registers the nodes' replicas of the meta group. A node may be registered before it has joined the cluster. */
   addNodes(...nodes: readonly SimulatedNode[]): void {
     for (const { tracker } of nodes) this.#metaGroup.replicas.push(tracker.meta);
   }
@@ -74,6 +77,7 @@ export class InvariantChecker implements ReplicaObserver {
     return group;
   }
 
+  /** Notes that the node's process has run, so that the next `check` includes it. */
   onActivity(node: SimulatedNode): void {
     if (!this.#activeNodes.includes(node)) this.#activeNodes.push(node);
   }
@@ -110,6 +114,7 @@ export class InvariantChecker implements ReplicaObserver {
 
   /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
   entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
+    // `image` models the replica's disk, and `lostImage` the disk before a wipe, a rollback or corruption.
     for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
       for (const candidate of [image, lostImage])
         if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);
@@ -185,8 +190,8 @@ export class InvariantChecker implements ReplicaObserver {
   }
 
   /**
-   * Runs the expensive checks on a node. Polls its storage first, because that may have failed, or completed writes
-   * that the model of the disk (DiskImage) does not reflect yet.
+   * Runs the expensive checks on a node, unless it is down or has failed. Polling the storage first reveals a new
+   * failure, and brings the model of the disk (DiskImage) up to date with completed writes.
    */
   #deepCheckNode(node: SimulatedNode): void {
     if (node.failure !== null || node.storage === null || node.storage.poll().failureCode !== 0) return;
@@ -198,8 +203,10 @@ export class InvariantChecker implements ReplicaObserver {
   }
 }
 
+/** Decodes a peer frame, which consists of a prefix, a header with the messages, and a tail with their log entries. */
 export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
   const view = new DataView(frame.buffer, frame.byteOffset);
-  const headerEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
-  return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), frame.length - headerEnd);
+  const headerLength = view.getUint32(4, true);
+  const headerEnd = PEER_PREFIX_BYTES + headerLength;
+  return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), /* tailLength */ frame.length - headerEnd);
 }

@@ -4,6 +4,7 @@ import { runSeed } from './run-seed.js';
 
 export interface Job {
   readonly seed: number;
+  /** `name=value` overrides of the options that the seed determines. */
   readonly settings: readonly string[];
 }
 

@@ -6,8 +6,8 @@ import { type RunResult, replayCommand } from './run-seed.js';
 
 const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));
 /**
- * Catches code that loops without returning to the simulator. Other endless runs hit the event limit in
- * time-stepper.ts.
+ * Catches code that loops without returning to the simulator. A run that keeps producing events is ended by the event
+ * limit in time-stepper.ts instead.
  */
 const WATCHDOG_MS = 15 * 60_000;
 /**
@@ -17,7 +17,9 @@ const WATCHDOG_MS = 15 * 60_000;
 const NODE_OPTIONS = ['--enable-source-maps', '--no-warnings', '--max-semi-space-size=64', '--single-threaded-gc'];
 
 export interface JobsOptions {
+  /** The number of worker processes. */
   readonly jobs: number;
+  /** `name=value` overrides of the options that a seed determines. */
   readonly settings: readonly string[];
   /** Returns the next seed, or null if there are no more. */
   readonly next: () => number | null;
@@ -33,6 +35,7 @@ async function runWorker({ settings, next, onResult }: JobsOptions): Promise<voi
   for (let seed = next(); seed !== null; seed = next()) {
     child ??= fork(WORKER_PATH, { execArgv: NODE_OPTIONS });
     const result = await runInWorker(child, seed, settings);
+    // Only `workerFailure` produces a result without a hash of the run's events.
     if (result.hash === '') {
       child.kill('SIGKILL');
       child = null;

@@ -20,7 +20,7 @@ export interface ListenersDeps {
   readonly limits: ServerLimits;
   /** Observes the frames between the HTTP API and the key-value service. */
   readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
-  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
+  /** Makes the simulator run pending promise continuations before virtual time advances. */
   readonly onPromiseSettled: () => void;
 }
 
@@ -28,6 +28,7 @@ export class SimulatedListeners {
   readonly hub: ConnectionHub;
   readonly http: HttpApi;
   readonly #deps: ListenersDeps;
+  /** The callbacks that the hub has postponed to the end of this event-loop iteration, such as sending responses. */
   #deferred: (() => void)[] = [];
 
   constructor(deps: ListenersDeps) {
@@ -39,12 +40,14 @@ export class SimulatedListeners {
     this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
     this.hub.attach(service);
     const { responseMemory } = this.hub;
+    // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
-    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, true);
+    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
     const clientClock = notifyingClock(clock, onPromiseSettled);
     const checkedService = observedService(deps);
+    // The HTTP API reaches the service through an in-process client.
     const kv = new KeyValueClient({
-      transport: new LocalTransport(checkedService, () => responseMemory.sendCapacityFor(0)),
+      transport: new LocalTransport(checkedService, () => responseMemory.sendCapacityFor(/* unreadBytes */ 0)),
       clock: clientClock,
       keepAliveClock: clientClock,
       random,
@@ -57,14 +60,15 @@ export class SimulatedListeners {
       write: keyValueWriter(kv),
       idempotentWriter: new IdempotentWriter(checkedService, random, clock),
       status: () => service.clusterStatus(),
-      trend: () => [],
+      trend: () => [], // no history of metrics
       metrics: async () => ({ type: 'text/plain', text: '' }),
     });
   }
 
   request(request: BackendRequest, response: BackendResponse): void {
     this.http.handleRequest(request, response);
-    if (request.path === '/v1/snapshot') this.#settleUntilDone();
+    const isBackup = request.path === '/v1/snapshot';
+    if (isBackup) this.#settleUntilDone();
   }
 
   /**
@@ -90,7 +94,7 @@ export class SimulatedListeners {
   }
 }
 
-/** Wraps `clock` so that `onPromiseSettled` is called after each of its callbacks. */
+/** Wraps `clock` so that `requestMicrotaskDrain` is called after each of its callbacks. */
 function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
   const withNotification = (run: () => void) => (): void => {
     run();
@@ -104,7 +108,8 @@ function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
 }
 
 /**
- * Wraps the service to report each request and response to the checker, and to signal that a promise may have settled.
+ * Wraps the service to report each request and response to the checker. A response may resolve a promise, so it also
+ * requests a microtask drain.
  */
 function observedService({ service, checker, onPromiseSettled }: ListenersDeps): FrameService {
   return {
@@ -115,6 +120,7 @@ function observedService({ service, checker, onPromiseSettled }: ListenersDeps):
           return connection.alive;
         },
         get sendCapacity() {
+          // 'any' means that the connection can accept a response of any size.
           return connection.sendCapacity ?? 'any';
         },
         reply: (response) => {

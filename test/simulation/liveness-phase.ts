@@ -1,9 +1,11 @@
 // The second phase of a simulated run: heals the faults, then checks that the cluster converges and serves requests
 // again.
 //
-// The exception is data that a wiped disk has destroyed. A "lost" shard has permanently lost its quorum
-// (fault-budget.ts). Its keys stay unavailable, and so do keys that are locked for a cross-shard transaction which it
-// coordinates. "The leader" is that of the meta group, which stores the cluster's metadata.
+// Data loss cannot always be healed. The fault budget (fault-budget.ts) tracks it: a "lost" node has lost data that it
+// had acknowledged, the others are "intact", and a "lost" shard has permanently lost its quorum. A lost shard's keys
+// stay unavailable. So do keys that are locked for a cross-shard transaction which a lost shard coordinates.
+//
+// "The leader" is that of the meta group, the Raft group that stores the cluster's metadata.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
@@ -79,36 +81,37 @@ export class LivenessPhase {
     const intactNodes = prng.shuffled(faultBudget().intactNodes);
     const conf = faultBudget().stableConf;
     // With shards, any node may be needed for some shard's quorum.
-    if (options.healAll || options.placementEveryMs > 0 || conf === null || !membershipChanger.isIdle) return [];
+    if (options.healAll || this.#hasShards || conf === null || !membershipChanger.isIdle) return [];
     if (
       !faultBudget()
         .membersOf(conf)
         .every((node) => node.hasBeenMember)
     )
       return [];
-    return intactNodes.filter(({ id }) => conf.isVoter(id)).slice(Math.floor(conf.allVoters.length / 2) + 1);
+    const quorumSize = Math.floor(conf.allVoters.length / 2) + 1;
+    return intactNodes.filter(({ id }) => conf.isVoter(id)).slice(quorumSize);
   }
 
   #healNode(node: SimulatedNode): void {
     const { supervisor } = this.#deps;
     node.isDiskStalled = false;
     node.diskSlowdown = 1;
-    node.limitCapacity(-1);
-    node.failStore(0, 0);
+    node.limitCapacity(-1); // unlimited
+    node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
     node.resume();
     if (supervisor.keptDown.includes(node)) this.#deps.stepper.enqueueTask(() => node.crash());
     else if (node.kvNode === null) supervisor.start(node);
-    // A power loss during a snapshot operation does not fail the node, so its disk would stay dead without a crash.
+    // A simulated power loss disables the disk until the next crash. During a snapshot operation it does not fail the
+    // node, so nothing else would restart the node.
     else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
   }
 
   async awaitRecovery(): Promise<void> {
-    const { options, workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } =
-      this.#deps;
+    const { workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
     await stepper.runUntil('a leader', () => cluster.leader() !== 0);
     await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
     await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
-    if (options.placementEveryMs > 0)
+    if (this.#hasShards)
       await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
     const succeededBefore = workloadRunner.succeeded;
     await stepper.runFor(SERVE_MS);
@@ -118,12 +121,12 @@ export class LivenessPhase {
     await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
     await this.#deps.coordination.finish(
       stepper,
-      this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
+      /* noShardLost */ this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
     if (this.#canRepair)
       await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
-    // The meta group was checked above, with the nodes whose disks are lost left out.
+    // The meta group was checked separately above.
     const isShard = ({ group }: GroupChecker): boolean =>
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isShard);
@@ -133,7 +136,8 @@ export class LivenessPhase {
     await stepper.runUntil('all transaction locks to be resolved', () =>
       this.#txnLocks.every((lock) => this.#isUnresolvable(lock)),
     );
-    // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts), even if its shard is lost.
+    // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts). If the write's shard is
+    // lost, the retries wait for a leader forever, so such requests are then ignored.
     const isIdle = keys.every(this.#isServed) ? hasNoPendingRequests : hasNoInflightRequests;
     await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
     this.#deps.checker().runDeepChecks(this.#healthyMembers);
@@ -147,7 +151,7 @@ export class LivenessPhase {
     await stepper.runUntil('the final reads', () => readsDone);
   }
 
-  /** Returns whether the key's shard is alive and the key is not locked for a lost coordinator. */
+  /** Returns whether the key's shard is not lost, and the key is not locked for a transaction of a lost shard. */
   readonly #isServed = (key: string): boolean =>
     !this.#isKeyLost(key) &&
     !this.#txnLocks.some(
@@ -169,7 +173,9 @@ export class LivenessPhase {
       );
   }
 
-  /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
+  /**
+   * Returns whether the lock can never be released, because its coordinator or a shard with one of its keys is lost.
+   */
   #isUnresolvable({ coordinator, first, last }: TransactionLockInfo): boolean {
     const [from, to] = [toLatin1(first), toLatin1(last)];
     const keys = [from, to, ...this.#deps.keys.filter((key) => key > from && key < to)];
@@ -184,14 +190,18 @@ export class LivenessPhase {
     return conf === null ? [] : faultBudget().membersOf(conf);
   }
 
+  get #hasShards(): boolean {
+    return this.#deps.options.placementEveryMs > 0;
+  }
+
   get #healthyMembers(): readonly SimulatedNode[] {
     const { faultBudget, supervisor } = this.#deps;
     return this.#members.filter((node) => !faultBudget().isLost(node) && !supervisor.keptDown.includes(node));
   }
 
   /**
-   * Whether log repair, in which a node with a damaged log receives its entries again, must be able to finish. It may
-   * need all other members to be up, and two damaged nodes may wait for each other forever.
+   * Whether the run may expect log repair to finish, in which a node with a damaged log receives its entries again.
+   * Repair may need all other members to be up, and two damaged nodes may wait for each other forever.
    */
   get #canRepair(): boolean {
     const { cluster, faultBudget, supervisor } = this.#deps;
@@ -217,6 +227,7 @@ export class LivenessPhase {
       this.#deps.cluster.nodes.filter((node) => this.#deps.faultBudget().isLost(node)).map(({ id }) => id),
     );
     const isCaughtUp = (id: number): boolean =>
+      // `id` is a replica id, which encodes the id of its node.
       lost.has(nodeOf(id)) ||
       replicas.some((replica) => replica.id === id && replica.runningReplica?.applier.applied === lastIndex);
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
@@ -233,7 +244,10 @@ export class LivenessPhase {
   }
 }
 
-/** Returns whether the node holds no requests. Forwarded requests are ignored, as they are cleaned up only in bulk. */
+/**
+ * Returns whether the node holds no requests. Requests that it forwarded to a leader are ignored, because their
+ * bookkeeping is not cleaned up one request at a time.
+ */
 function hasNoPendingRequests(node: SimulatedNode): boolean {
   return hasNoInflightRequests(node) && (node.kvNode?.service.gauges.framesWaitingForLeader ?? 0) === 0;
 }

@@ -8,6 +8,7 @@ import { type RunResult, replayCommand, runSeed } from './run-seed.js';
 import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
 
+/** The command-line flags. `createCommand` describes them. */
 interface MainOptions {
   readonly seed?: number;
   readonly from: number;
@@ -73,13 +74,13 @@ async function runOne(args: MainOptions, seed: number): Promise<number> {
   };
   const result = await runSeed(options, {
     write: openLineWriter(args.log, '\n'),
-    onHistory: openLineWriter(args.history, ''),
+    onHistory: openLineWriter(args.history, ''), // history lines already end with a newline
   });
   for (const file of files) closeSync(file);
   const summary = new Summary();
   summary.add(result);
   print(summary.line);
-  print(`trace ${result.hash}`);
+  print(`trace ${result.hash}`); // equal hashes show that two runs were identical
   if (result.violation === null) return 0;
   printFailure(result);
   if (args.shrink === true) {

@@ -19,7 +19,8 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       readSnapshotsMax: options.readSnapshotsMax,
       readSnapshotIdleMs: options.readSnapshotIdleMs,
       cacheBytes: 1 * MiB,
-      // Large enough that `flushLogBytes` triggers first. RocksDB's own flushes are not deterministic.
+      // Large enough that eraft's own flush, after `flushLogBytes` of log, always comes before the memtable is full.
+      // Flushes that RocksDB starts by itself are not deterministic.
       memtableBytes: 4 * MiB,
       directIo: false,
     },
@@ -36,7 +37,7 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
       applyLagBytesMax: options.applyLagBytesMax,
       applyIdleMs: options.applyIdleMs,
       replaceAfterMs: options.replaceAfterMs,
-      splitAfterMs: 3_000,
+      splitAfterMs: 3_000, // how long high load must last before a shard splits; the default exceeds a run
       proposalFramesMax: options.proposalFramesMax,
       readFramesMax: options.readFramesMax,
       waitingFramesMax: options.waitingFramesMax,

@@ -36,8 +36,9 @@ export interface NodeEnvironment {
   /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
   readonly options: Partial<KvNodeOptions>;
-  /** The size of the session table. Undefined selects the default. */
+  /** The maximum number of client sessions, which deduplicate retried writes. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
+  /** Returns the speed of a node's clock relative to virtual time. */
   readonly clockRateOf: (id: number) => number;
   /** Draws the duration of one unit of disk work. */
   readonly diskMs: (id: number) => number;
@@ -65,11 +66,14 @@ export class SimulatedNode extends SimulatedDisk {
   readonly machineId: number;
   kvNode: KvNode | null = null;
   storage: Storage | null = null;
+  /** The event loop of the latest process. `clock.poll(run)` runs an I/O callback in it, and `clock.end()` kills it. */
   clock: ProcessClock | null = null;
+  /** The process's attachment to the network between the nodes. */
   endpoint: MemoryNetwork | null = null;
   build = BUILD; // the eraft version of the next process
   /** The factor by which disk work is slowed down. */
   diskSlowdown = 1;
+  /** The fatal error of the current process, if any. */
   failure: EraftError | null = null;
   /** The meta group's configuration, as the node last knew it. */
   conf: Configuration | null = null;
@@ -78,7 +82,7 @@ export class SimulatedNode extends SimulatedDisk {
    * cluster's response.
    */
   startup: Promise<void> | null = null;
-  /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
+  /** Whether the node has ever been a full member of the cluster, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
   readonly logLines: string[] = [];
   override readonly tracker: ReplicaTracker;
@@ -194,6 +198,8 @@ export class SimulatedNode extends SimulatedDisk {
     const { random, observer, sessionsMax } = this.#environment;
     if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memoryName, sessionsMax);
     const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
+    // In stepped mode the engine has no threads: the StorageDriver runs its work step by step. The engine derives its
+    // random ids from `entropy`.
     const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
     this.onOpened(inner);
     const storage = new ObservedStorage(inner, this.tracker, {
@@ -217,6 +223,7 @@ export class SimulatedNode extends SimulatedDisk {
   /** Resumes a paused process, and reconnects it to its peers. */
   resume(): void {
     this.clock?.resume();
+    // An endpoint has a handler only while a node is using it.
     if (this.endpoint?.handler != null) this.#environment.hub.join(this.endpoint);
   }
 
@@ -226,7 +233,7 @@ export class SimulatedNode extends SimulatedDisk {
     this.kvNode = null;
     this.storage = null;
     clock?.end();
-    storage?.crash(Math.floor(this.#environment.random() * 0x1_0000_0000));
+    storage?.crash(/* seed */ Math.floor(this.#environment.random() * 0x1_0000_0000));
     await kvNode?.close({ transferLeadership: false });
   }
 
@@ -252,8 +259,8 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   /**
-   * Whether the node started normally although entries that it needs are corrupt. Corruption in files that hold only
-   * compacted entries does not count.
+   * Whether the node started normally although injected bit rot has corrupted entries that it needs. Corruption of
+   * entries that are already compacted does not count.
    */
   get hasMissedBitRot(): boolean {
     const lastCorruptIndex = parseBitRot(this.bitRot)?.lastIndex ?? 0;
@@ -261,10 +268,11 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   /**
-   * Tracks log repair, in which a node with a corrupt or rolled-back log receives its entries again. Returns true if
-   * the repair has just finished.
+   * Tracks log repair, in which a node receives its entries again after its log was corrupted or replaced with an older
+   * copy (a rollback). Returns true if the repair has just finished.
    */
   pollRepair(): boolean {
+    // Undefined while the node is down.
     const isLogCorrupt = this.multiRaft?.isRepairingLog;
     if (isLogCorrupt === true) this.hasUndetectedRollback = false;
     if (!this.repairing || this.hasUndetectedRollback || isLogCorrupt !== false) return false;

@@ -3,12 +3,12 @@ import { readBatchIds, readEntryHeaders } from './disk-image.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 import type { StorageObserver } from './storage-observer.js';
 
-/** The offset of the group id in a record's header. */
+/** The offset of the Raft group id in the header of a record (an encoded log entry). */
 const GROUP_OFFSET = 12;
 
 /**
  * Wraps the write-ahead log (WAL) for the simulator. Reports each submission to the tracker, which models the disk's
- * contents, and wakes the simulated disk when a call queues work.
+ * contents, and wakes the simulated disk when a call queues work. `LogStore` documents the methods.
  */
 export class ObservedLog implements LogStore {
   readonly #inner: LogStore;
@@ -29,26 +29,28 @@ export class ObservedLog implements LogStore {
     return this.#inner.sealRecord(...args);
   }
 
-  inspectRecords(slab: Uint8Array, start: number, end: number, out: Float64Array): number {
-    return this.#inner.inspectRecords(slab, start, end, out);
+  inspectRecords(records: Uint8Array, start: number, end: number, out: Float64Array): number {
+    return this.#inner.inspectRecords(records, start, end, out);
   }
 
   /**
-   * Submits the encoded entries in `slab[start..end)` and `count` hard states, each as group, term, vote and commit
-   * index. Assumes that a submission concerns only one group.
+   * Submits the encoded entries in `records[start..end)` and the hard states, each as four numbers: group, term, vote
+   * and commit index. Returns the submission's WAL sequence number. Assumes that a submission concerns only one group.
    */
-  submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
-    const walSequence = this.#inner.submit(slab, start, end, states, count);
-    const [stateGroup = 0, term = 0, vote = 0, commit = 0] = states;
+  submit(records: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
+    const walSequence = this.#inner.submit(records, start, end, hardStates, hardStateCount);
+    const [stateGroup = 0, term = 0, vote = 0, commit = 0] = hardStates;
     const group =
-      count > 0 ? stateGroup : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_OFFSET, true);
-    this.#observer.onRecords(slab, start, end);
-    const hardState = count === 0 ? null : { term, vote, commit };
+      hardStateCount > 0
+        ? stateGroup
+        : new DataView(records.buffer, records.byteOffset).getUint32(start + GROUP_OFFSET, true);
+    this.#observer.onRecords(records, start, end);
+    const hardState = hardStateCount === 0 ? null : { term, vote, commit };
     this.#tracker.onSubmit(group, {
       walSequence,
       hardState,
-      headers: readEntryHeaders(slab, start, end),
-      batches: readBatchIds(slab, start, end),
+      headers: readEntryHeaders(records, start, end),
+      batches: readBatchIds(records, start, end),
     });
     return walSequence;
   }

@@ -10,7 +10,8 @@ import type { StorageObserver } from './storage-observer.js';
  */
 export class ObservedSnapshots implements SnapshotStore {
   /**
-   * Set by a simulated crash. Later attempts to release streams and snapshots are ignored, as those no longer exist.
+   * Set by a simulated crash, which destroys all streams and snapshot references. Later attempts to release them are
+   * ignored.
    */
   crashed = false;
   readonly #inner: SnapshotStore;

@@ -2,8 +2,10 @@ import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/sto
 import type { StorageObserver } from './storage-observer.js';
 
 /**
- * Wraps the storage engine's state machine for the simulator. The engine has no threads there, so each call that queues
- * background work must wake the simulated disk, which performs it. All calls are passed through unchanged.
+ * Wraps the storage engine's state machine for the simulator. In the simulator the engine has no threads, and the
+ * simulated disk performs its background work. Each call that queues such work must therefore wake the disk. All calls
+ * are passed through unchanged, and `StateMachine` documents them. A `tag` matches an asynchronous call to its
+ * response.
  */
 export class ObservedStateMachine implements StateMachine {
   readonly #inner: StateMachine;
@@ -22,6 +24,7 @@ export class ObservedStateMachine implements StateMachine {
     return this.#inner.keyRange(group);
   }
 
+  /** Computes the results of the entries up to index `to` in memory. Returns false if the work was queued. */
   execute(group: number, to: number): boolean {
     const done = this.#inner.execute(group, to);
     if (!done) this.#observer.onWorkQueued();
@@ -29,9 +32,11 @@ export class ObservedStateMachine implements StateMachine {
   }
 
   startDeferredApply(): void {
+    // No wake-up is needed here, because `apply` woke the disk when it queued the work.
     this.#inner.startDeferredApply();
   }
 
+  /** Writes the entries up to index `to` to RocksDB. Returns false if the work was queued. */
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
     const done = this.#inner.apply(group, to, wantResults, isUrgent);
     if (!done) this.#observer.onWorkQueued();
@@ -48,8 +53,8 @@ export class ObservedStateMachine implements StateMachine {
     return bytes;
   }
 
-  scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void {
-    this.#inner.scan(group, tag, slab, start, end);
+  scan(group: number, tag: number, request: Uint8Array, start: number, end: number): void {
+    this.#inner.scan(group, tag, request, start, end);
     this.#observer.onWorkQueued();
   }
 
@@ -67,8 +72,8 @@ export class ObservedStateMachine implements StateMachine {
     return this.#inner.transactionLocks(group);
   }
 
-  measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void {
-    this.#inner.measureSize(group, tag, first, bytes);
+  measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void {
+    this.#inner.measureSize(group, tag, startKey, bytes);
     this.#observer.onWorkQueued();
   }
 

@@ -1,6 +1,6 @@
 // Wraps a node's storage engine for the simulator. Reports every write to the tracker, which models the disk's
 // contents, and wakes the simulated disk when a call queues work. A `tag` matches an asynchronous call to its response,
-// in which status 0 means success.
+// in which status 0 means success. `Storage` documents the methods.
 
 import type { EraftError } from '../../ts/base/errors.js';
 import type {
@@ -47,6 +47,7 @@ export class ObservedStorage implements Storage {
     return this.#inner.identity;
   }
 
+  /** Identifies the storage within the process. */
   get token(): number {
     return this.#inner.token;
   }
@@ -55,12 +56,14 @@ export class ObservedStorage implements Storage {
     return this.#inner.recoveredGroups();
   }
 
+  /** Returns the Raft groups that shard splits have created since the last call. */
   takeSplitChildren(): readonly SplitChild[] {
     const children = this.#inner.takeSplitChildren();
     for (const child of children) this.#tracker.onSplit(child);
     return children;
   }
 
+  /** Returns whether `takeSplitChildren` would return any group. */
   hasUnreportedSplitChild(): boolean {
     return this.#inner.hasUnreportedSplitChild();
   }
@@ -95,6 +98,7 @@ export class ObservedStorage implements Storage {
     return bytes;
   }
 
+  /** The record of each start (incarnation) of the data directory. */
   get incarnations(): IncarnationStore {
     return this.#inner.incarnations;
   }
@@ -123,6 +127,7 @@ export class ObservedStorage implements Storage {
     return this.#inner.close();
   }
 
+  /** Performs one unit of the engine's background work. Returns false if there was none. */
   step(): boolean {
     return this.#inner.step();
   }
@@ -136,6 +141,7 @@ export class ObservedStorage implements Storage {
     this.#inner.crash(seed);
   }
 
+  /** Injects `fault` into the n-th file operation from now. */
   failOperation(n: number, fault: DiskFault): void {
     this.#inner.failOperation(n, fault);
   }

@@ -36,9 +36,11 @@ export interface RunOptions {
   readonly httpClients: number;
   /** The number of concurrent callers per client. */
   readonly callersPerClient: number;
+  /** The number of keys of each kind that the workload uses. */
   readonly keys: number;
   /** The mean pause between a caller's calls. */
   readonly thinkMs: number;
+  /** The timeout of a client's call. */
   readonly timeoutMs: number;
   readonly valueBytes: number;
   /** The fraction of operations that are reads. */
@@ -70,13 +72,14 @@ export interface RunOptions {
   readonly readSnapshotIdleMs: number;
 
   /**
-   * The size of the table of client sessions, which evicts the least recently used one. Clients need at least 2 to make
-   * progress.
+   * The size of the table of client sessions, which deduplicate retried writes. A full table evicts the least recently
+   * used session. Clients need at least 2 to make progress.
    */
   readonly sessionsMax: number;
   /**
-   * Logs are compacted in whole segments, so a value far below `segmentBytes` compacts after every segment. -1 means no
-   * limit. For this and the following node limits, see ts/multiraft/options.ts.
+   * The log size that triggers compaction, or -1 for no limit. Logs are compacted in whole WAL segments, so a value far
+   * below `segmentBytes` compacts after every segment. For this and the following node limits, see
+   * ts/multiraft/options.ts.
    */
   readonly maxLogBytes: number;
   readonly maxLogEntries: number;
@@ -89,19 +92,24 @@ export interface RunOptions {
   readonly uncommittedBytesMax: number;
   readonly applyLagBytesMax: number;
   readonly applyIdleMs: number;
-  /** How long a node must be unreachable before its shards are moved. The default exceeds the length of a run. */
+  /**
+   * How long a node must be unreachable before its shards are moved. Unless overridden, it exceeds the length of a run.
+   */
   readonly replaceAfterMs: number;
   readonly proposalFramesMax: number;
   readonly readFramesMax: number;
   readonly waitingFramesMax: number;
   readonly forwardFramesMax: number;
+  /** The limit on pending write requests per client connection. It applies separately to reads. */
   readonly inflightBatchesMax: number;
+  /** The number of commands that a client may queue. */
   readonly clientQueueCommandsMax: number;
   /** When a client has more unread response bytes than this, the server pauses its requests. */
   readonly pauseBytes: number;
 }
 
 export function drawOptions(seed: number): RunOptions {
+  // The second argument of `Prng` is an arbitrary label that selects an independent random sequence.
   const prng = new Prng(seed, 'options');
   const heartbeatIntervalMs = prng.pick([20, 50, 100]);
   const membershipEveryMs = drawMembershipInterval(new Prng(seed, 'members'));
@@ -178,8 +186,8 @@ function drawNetwork(prng: Prng) {
 }
 
 /**
- * Draws the storage options. A log entry may fill at most half a WAL segment. The smallest segment is large enough,
- * because an entry holds at most 15 concurrent calls of 3 KB each.
+ * Draws the storage options. A log entry may fill at most half a WAL segment. Even the smallest segment allows that,
+ * because an entry holds at most 15 concurrent calls (5 clients with 3 callers) of 3 KB each.
  */
 function drawStorage(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
@@ -199,6 +207,7 @@ function drawStorage(prng: Prng) {
   };
 }
 
+/** Draws the limits of nodes and clients. Tiny values make runs reach the limits; -1 means no limit. */
 function drawLimits(prng: Prng) {
   const useSmallLimits = prng.chance(0.7);
   const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T =>

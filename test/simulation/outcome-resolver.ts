@@ -10,8 +10,8 @@
 // A resolved outcome may be wrong, because not every record is known here after a snapshot. If the resolved history is
 // rejected, run-seed.ts therefore checks the original history.
 //
-// A record is an encoded log entry. It holds client batches, each a list of commands, and each command has one
-// revision. The byte offsets used here are those of docs/log-format.md.
+// A record is an encoded log entry. It holds client batches, each a list of commands. Each command receives the next
+// number of a counter, its revision. The byte offsets used here are those of docs/log-format.md.
 import {
   COMMAND,
   type DecodedCommand,
@@ -87,7 +87,7 @@ export class OutcomeResolver {
     });
   }
 
-  /** Returns the revision of each applied write that has a fingerprint. */
+  /** Maps the fingerprint (see `fingerprintOf`) of each applied write to its revision. */
   #revisionsByFingerprint(logs: readonly CommittedLog[]): Map<string, number> {
     const revisions = new Map<string, number>();
     for (const command of this.appliedCommands(logs)) {
@@ -111,7 +111,7 @@ export class OutcomeResolver {
         logs.flatMap((log) => (log.origin?.parent === group ? [[log.origin.index, log.group]] : [])),
       );
       for (const [i, { term, crc }] of committed.entries()) {
-        if (i < (origin?.index ?? 0)) continue;
+        if (i < (origin?.index ?? 0)) continue; // replayed as part of the parent's log
         const [record, child] = [this.#records.get(recordId(i + 1, term, crc)), childByIndex.get(i + 1)];
         if (record !== undefined) yield* replayRecord(record, sessions, locks, { group, range: rangeAt(i), term });
         if (child !== undefined) inheritedLocks.set(child, new TxnLockModel(child, locks));
@@ -159,6 +159,7 @@ function* replayRecord(
 }
 
 interface Session {
+  /** Proves that a batch comes from the client that registered the session. */
   readonly secret: string;
   sequence: number;
   lastUsed: number;
@@ -176,7 +177,7 @@ class SessionModel {
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
   acceptBatch(body: Uint8Array, revision: number, ownsKeys: boolean): boolean {
     const { session, sequence } = decodeBatchSummary(body);
-    if (session === 0) return ownsKeys;
+    if (session === 0) return ownsKeys; // the batch has no session
     const state = this.#sessions.get(session);
     if (state?.secret !== decodeSecret(body)) return false;
     state.lastUsed = revision;

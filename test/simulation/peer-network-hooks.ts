@@ -17,12 +17,15 @@ export function installPeerNetworkHooks(
   cluster: Cluster,
   { networkFaults, trace, checker }: PeerNetworkHookDeps,
 ): void {
+  // The hub is the in-memory network between the nodes.
   const { hub } = cluster;
   hub.faultModel = (from, to, frame) => networkFaults.planDelivery(from, to, frame);
   hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
-  // The bit flip in the frame being delivered, if any. The transport's checksum must catch it, unless it lies in the
-  // frame's tail of log entries or snapshot data, which has its own checksums.
+  // The bit flip in the frame being delivered, if any. The transport's checksum must catch the flip. The exception is a
+  // flip in the frame's tail: the log entries or snapshot data there have their own checksums, which are verified
+  // later.
   let bitFlip: BitFlip | null = null;
+  // Returns a function that corrupts the frame's bytes, or null to leave them intact. `bit` is a mask.
   hub.corrupt = (from, to, frame) => {
     bitFlip = networkFaults.nextBitFlip(from, to, frame);
     if (bitFlip === null) return null;
@@ -44,6 +47,7 @@ export function installPeerNetworkHooks(
   };
   hub.onDelivery = (from, to, frame) => {
     trace.recordFrame(from, to, frame);
+    // The trace is the run's event log. Its `write` is null unless readable output was requested.
     if (trace.write === null || !isRaftFrame(frame)) return;
     for (const { group, message } of decodeRaftMessages(frame)) {
       trace.log(`${from} > ${to} group ${group} ${JSON.stringify(message)}`);

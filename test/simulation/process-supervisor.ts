@@ -50,11 +50,14 @@ export class ProcessSupervisor {
     enqueueTask(async () => {
       if (!this.#mayStart(node)) return;
       node.startup = this.#open(node);
+      // A joining node finishes its startup only after virtual time advances, so wait just until it has sent its
+      // request.
       await joiningNodes().untilStartedOrJoining(node.startup);
     });
   }
 
   #mayStart(node: SimulatedNode): boolean {
+    // `kvNode` is the real node in a running process, and `startup` is set while a process is starting.
     const isUp = node.kvNode !== null || node.startup !== null;
     return !isUp && !this.keptDown.includes(node) && this.#deps.cluster.nodes.includes(node);
   }
@@ -79,6 +82,7 @@ export class ProcessSupervisor {
     const { trace, fail } = this.#deps;
     const code = EraftError.is(error) ? error.code : '';
     trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
+    // Refusing to start is a correct reaction to injected bit rot. The node stays down.
     if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
@@ -92,14 +96,17 @@ export class ProcessSupervisor {
     this.#schedule(RESTART_MS, () => this.start(node));
   }
 
-  /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
+  /**
+   * Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. If an
+   * injected fault has disabled the disk until the next crash, it is always a power failure.
+   */
   killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
     if (node.kvNode === null) return;
     this.#deps.enqueueTask(async () => {
       if (mode === 'process' && !this.expectedFailures.needsCrash(node)) await node.stop();
       else {
         this.expectedFailures.onCrashed(node);
-        node.failStore(0, 0);
+        node.failStore(/* writes */ 0, /* flushes */ 0); // cancels pending RocksDB failures
         await node.crash();
       }
     });

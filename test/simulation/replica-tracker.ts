@@ -23,14 +23,16 @@ export interface ReplicaObserver {
   onReplicaCreated?(replica: TrackedReplica, origin: SplitOrigin | null): void;
   /** Called when the node has applied the split that creates this replica. */
   onSplit?(replica: TrackedReplica, child: SplitChild): void;
+  /** Called when the node has opened its disk. `recovered` is null if the disk has no state for the group. */
   onRecovered?(replica: TrackedReplica, recovered: RecoveredLog | null): void;
+  /** Called when the replica submits entries or its hard state to the write-ahead log. */
   onSubmit?(replica: TrackedReplica, submission: WalSubmission): void;
   /** Returns the group's entries up to the given one, from any disk that has had them. */
   entriesUpTo?(group: number, index: number, term: number): readonly EntryHeader[];
 }
 
 /** The saved state of each replica, for rolling back a data directory. */
-type SavedReplicas = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isGone: boolean])[];
+type SavedReplicas = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isRemoved: boolean])[];
 
 /** Tracks the replicas of one node by observing the calls to its storage and their results. */
 export class ReplicaTracker {
@@ -43,7 +45,7 @@ export class ReplicaTracker {
   constructor(node: SimulatedNode, observer: ReplicaObserver) {
     this.#node = node;
     this.#observer = observer;
-    this.meta = new TrackedReplica(node, META_GROUP, 0);
+    this.meta = new TrackedReplica(node, META_GROUP, /* id: same as the node id */ 0);
     this.#replicas.set(META_GROUP, this.meta);
   }
 
@@ -57,12 +59,16 @@ export class ReplicaTracker {
 
   // ---- Startup
 
-  /** @param foundBitRot - Whether recovery has detected injected bit rot. */
+  /**
+   * Called when the node has opened its disk and recovered `groups`.
+   *
+   * @param foundBitRot - Whether recovery has detected injected bit rot.
+   */
   onOpened(groups: readonly GroupRecovery[], foundBitRot: boolean): void {
     for (const recovered of groups) {
       const replica = this.#replicas.get(recovered.group) ?? this.#addRecoveredChild(recovered);
       if (replica === null) continue;
-      replica.isRemoved = false; // the node crashed before the removal was durable
+      replica.isRemoved = false; // if a removal had started, the node crashed before it was durable
       if (recovered.damaged !== undefined && foundBitRot) {
         replica.lostImage = replica.image;
         replica.image = replica.lostImage.afterSalvage(recovered);
@@ -72,7 +78,7 @@ export class ReplicaTracker {
     for (const replica of this.#replicas.values()) {
       if (groups.some(({ group }) => group === replica.group)) continue;
       if (replica.isRemoved) this.onRemovalDurable(replica.group);
-      else this.#observer.onRecovered?.(replica, null);
+      else this.#observer.onRecovered?.(replica, /* recovered */ null);
     }
   }
 
@@ -88,6 +94,7 @@ export class ReplicaTracker {
     const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
     const replica = this.#add(group, id, { parent: members.parent, index, term });
+    // `parent` is 0 unless this is still the group's first configuration. The group's own log then has the entries.
     replica.image.initFromSplit(this.#observer.entriesUpTo?.(members.parent || group, index, term) ?? []);
     return replica;
   }
@@ -117,7 +124,7 @@ export class ReplicaTracker {
     const existing = this.#replicas.get(group);
     // A replica that crashed before it stored any entry may be superseded by one with a higher id.
     if (id !== 0 && (existing === undefined || (existing.id < id && existing.image.log.length === 0)))
-      this.#add(group, id, null);
+      this.#add(group, id, /* origin */ null);
   }
 
   onSubmit(group: number, submission: WalSubmission): void {
@@ -163,7 +170,7 @@ export class ReplicaTracker {
 
   /**
    * Switches to a disk with the `saved` contents. Each old model is kept as `lostImage`, because peers may have relied
-   * on its votes and acknowledgements.
+   * on the votes and acknowledgements that the old disk held.
    */
   replace(saved: SavedReplicas): void {
     for (const replica of this.#replicas.values()) {
@@ -175,7 +182,7 @@ export class ReplicaTracker {
     this.#replicas.set(META_GROUP, this.meta);
     for (const [group, id, image, isRemoved] of saved) {
       const existing = previous.get(group);
-      const replica = existing?.id === id ? existing : this.#add(group, id, null);
+      const replica = existing?.id === id ? existing : this.#add(group, id, /* origin */ null);
       this.#replicas.set(group, replica);
       replica.image = image;
       replica.isRemoved = isRemoved; // recovery shows whether the removal was durable

@@ -14,9 +14,11 @@ export interface RunResult {
   readonly violation: string | null;
   /** Further information about the violation, such as a stack trace or the related operations. */
   readonly details: string;
+  /** The run's options, as text. */
   readonly options: string;
   /** The command that reproduces the run. */
   readonly replay: string;
+  /** The number of events that ran in virtual time. */
   readonly events: number;
   readonly simulatedMs: number;
   readonly realMs: number;
@@ -25,7 +27,7 @@ export interface RunResult {
   readonly elections: number;
   readonly faults: number;
   readonly crossShardCounts: CrossShardCounts;
-  /** A hash of the run's trace, which is equal for identical runs. */
+  /** A hash of all events of the run, which is equal for identical runs. */
   readonly hash: string;
 }
 
@@ -76,8 +78,9 @@ function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
 }
 
 /**
- * Checks `resolved` first, in which unknown outcomes were filled in from the log, because that is much cheaper. The
- * filled-in outcomes may be wrong, so a violation counts only if the original history has one too.
+ * Checks `resolved` first: the history in which the unknown outcomes of writes were filled in from the log. It is much
+ * cheaper to check. The filled-in outcomes may be wrong, so a violation counts only if the original history has one
+ * too.
  */
 function checkLinearizability({ history, resolved, isSharded }: ClusterHistory): Verdict {
   const check = isSharded ? checkShardedHistory : checkHistory;

@@ -1,5 +1,6 @@
-// An independent model of how shard splits determine a Raft group's key range. The meta group starts with all keys. In
-// a split, the parent keeps the lower keys and a new child group receives the others.
+// An independent model of how shard splits determine a Raft group's key range. The first group, the meta group, stores
+// the cluster's metadata (the "system keys"), and starts with all client keys too. In a split, the parent keeps the
+// lower keys and a new child group receives the others.
 
 /** The keys in `[start, end)`, as hex strings. An empty bound means that the range is unbounded on that side. */
 export interface ShardRange {
@@ -12,8 +13,8 @@ export interface ShardRange {
 export const ALL_KEYS: ShardRange = { start: '', end: '', system: false };
 
 /**
- * Returns the ranges of the parent and the child after a split at `key`, or null if the split has no effect. The empty
- * key moves all client keys out of the meta group.
+ * Returns the ranges of the parent and the child after a split at `key`, or null if the split has no effect. A split at
+ * the empty key is special: it moves all client keys from the meta group to the child.
  */
 export function splitRange(
   range: ShardRange,

@@ -1,10 +1,10 @@
 // Operations from which several linearizability tests build their histories. `by(client, callTime, returnTime)` builds
-// an operation, and `ok(n)` is the result of a write with revision n.
+// an operation, and `ok(n)` is the result of a successful write to which the store assigned revision n.
 import { by } from './history-builders.js';
 import { ok } from './illegal-histories.js';
 
 export const PUT_XY_1 = by(1, 0, 1).transact(
-  [],
+  /* conditions */ [],
   [
     { put: 'x', value: '1' },
     { put: 'y', value: '1' },
@@ -12,7 +12,7 @@ export const PUT_XY_1 = by(1, 0, 1).transact(
   ok(1),
 );
 export const PUT_XY_2 = by(1, 2, 9).transact(
-  [],
+  /* conditions */ [],
   [
     { put: 'x', value: '2' },
     { put: 'y', value: '2' },
@@ -21,4 +21,5 @@ export const PUT_XY_2 = by(1, 2, 9).transact(
 );
 export const PUT_PA = by(1, 0, 1).put('pa', '1', ok(1));
 export const PUT_PB = by(1, 2, 3).put('pb', '2', ok(2));
+/** The range of all keys that start with `p`. */
 export const PREFIX_P = { first: 'p', end: 'q' };

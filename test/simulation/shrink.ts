@@ -11,6 +11,7 @@ function violatedInvariant(result: RunResult): string {
 function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   for (const fault of options.faults)
     yield { ...options, faults: options.faults.filter((other: FaultName) => other !== fault) };
+  // `safetyMs` is how long faults are injected. Try a large reduction first, then a small one.
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
   if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };
   if (options.clients > 1) yield { ...options, clients: options.clients - 1 };
@@ -21,9 +22,11 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
     if (options[name] > 0) yield { ...options, [name]: 0 };
   }
   if (options.valueBytes > 8) yield { ...options, valueBytes: 8 };
+  // Zero disables membership changes.
   if (options.membershipEveryMs > 0) yield { ...options, membershipEveryMs: 0 };
   if (options.recreateCluster) yield { ...options, recreateCluster: false };
   if (options.httpClients > 0) yield { ...options, httpClients: options.httpClients - 1 };
+  // Without `healAll`, some nodes stay down at the end of the run.
   if (!options.healAll) yield { ...options, healAll: true };
 }
 

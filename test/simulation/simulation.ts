@@ -9,8 +9,8 @@
 // phase heals at least a quorum, and checks that the cluster converges, serves requests and has all acknowledged
 // writes.
 //
-// Each component draws from its own random generator, derived from the seed and a label. The labels are arbitrary, but
-// changing one changes every run.
+// Each component draws from its own random generator, derived from the seed and a label. The labels ('weather',
+// 'caretaker' and so on) are arbitrary strings, but changing one changes every run.
 //
 // - main.ts, jobs.ts: the command line, and parallel runs of many seeds
 // - options.ts: the options that a seed determines
@@ -70,15 +70,18 @@ export interface SimulationOutcome {
 /** The operations that clients ran against one cluster. */
 export interface ClusterHistory {
   readonly history: History;
-  /** Whether the cluster may have several shards, in which case revisions increase only per key. */
+  /**
+   * Whether the cluster may have several shards. Revisions (the numbers that the store assigns to writes) then increase
+   * only per key.
+   */
   readonly isSharded: boolean;
-  /** The same history, with unknown outcomes resolved from the log. */
+  /** The same history, with the unknown outcomes of writes filled in from the log. */
   readonly resolved: History;
 }
 
 /** The nodes start at random times within this interval. */
 const START_SPREAD_MS = 300;
-/** How long the shards of a recreated cluster are split and moved. */
+/** How long splits and moves of shards continue after the cluster was recreated. */
 const RECREATED_PLACEMENT_MS = 5_000;
 
 export class Simulation implements SimulationContext {
@@ -104,6 +107,7 @@ export class Simulation implements SimulationContext {
   readonly #placementChanger: PlacementChanger;
   readonly #livenessPhase: LivenessPhase;
   readonly #coordination: CoordinationWorkload;
+  /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
   #faultCount = 0;
@@ -146,6 +150,7 @@ export class Simulation implements SimulationContext {
     });
     const { time } = this.cluster;
     this.trace = new Trace(() => time.now(), writeLogLine);
+    // A generous bound: some slack, many elections, and one client timeout.
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
     this.#attachChecker();
@@ -170,7 +175,7 @@ export class Simulation implements SimulationContext {
       sim: this,
       prng: new Prng(options.seed, 'placer'),
       meanIntervalMs: options.placementEveryMs,
-      splitLimits: { size: options.splitSize || null, load: options.splitLoad || null },
+      splitLimits: { size: options.splitSize || null, load: options.splitLoad || null }, // null disables a limit
       splitKeys: this.#workload.keys,
       trace: (text) => this.trace.recordEvent(text),
     });
@@ -205,16 +210,19 @@ export class Simulation implements SimulationContext {
     });
     this.workloadRunner = this.#createWorkloadRunner(ids);
     this.#livenessPhase = new LivenessPhase({
-      ...{ options, cluster, trace, prng: this.prng, supervisor: this.#supervisor, networkFaults: this.networkFaults },
-      ...{
-        clientNetwork: this.clientNetwork,
-        workloadRunner: this.workloadRunner,
-        membershipChanger: this.#membershipChanger,
-        nodeReplacer: this.#nodeReplacer,
-        placementChanger: this.#placementChanger,
-        stepper: this.#stepper,
-        coordination: this.#coordination,
-      },
+      options,
+      cluster,
+      trace,
+      prng: this.prng,
+      supervisor: this.#supervisor,
+      networkFaults: this.networkFaults,
+      clientNetwork: this.clientNetwork,
+      workloadRunner: this.workloadRunner,
+      membershipChanger: this.#membershipChanger,
+      nodeReplacer: this.#nodeReplacer,
+      placementChanger: this.#placementChanger,
+      stepper: this.#stepper,
+      coordination: this.#coordination,
       faultBudget: () => this.faultBudget,
       checker: () => this.checker,
       keys: this.#workload.keys,
@@ -277,6 +285,11 @@ export class Simulation implements SimulationContext {
     this.checker.onChecked = (node) => this.#updateNodeState(node);
   }
 
+  /** Whether shards are split and moved in this run. */
+  get #isSharded(): boolean {
+    return this.options.placementEveryMs > 0;
+  }
+
   get clientIds(): readonly number[] {
     return this.workloadRunner.clientIds;
   }
@@ -312,7 +325,7 @@ export class Simulation implements SimulationContext {
 
   #finishHistory(): void {
     const history = this.history.operations();
-    const isSharded = this.options.placementEveryMs > 0;
+    const isSharded = this.#isSharded;
     const log = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
     countLoggedCommands(this.#crossShardCounts, log);
     for (const { batch } of log) this.checker.onBatchApplied(batch);
@@ -325,7 +338,7 @@ export class Simulation implements SimulationContext {
     this.workloadRunner.start();
     this.#membershipChanger.start();
     this.#placementChanger.start();
-    if (options.placementEveryMs > 0) this.#nodeReplacer.start();
+    if (this.#isSharded) this.#nodeReplacer.start();
     if (options.faults.length > 0) this.#scheduleNextFault();
     await this.#stepper.runFor(options.safetyMs);
     this.#isHealed = true;
@@ -381,6 +394,7 @@ export class Simulation implements SimulationContext {
     if (raft !== null) node.conf = raft.conf;
     if (!node.hasBeenMember && multiRaft?.membership.state === 'member') node.hasBeenMember = true;
     if (raft?.role === 'leader') this.#leaderTerms.add(raft.term);
+    // True when a node that had lost part of its log has just received it again.
     if (node.pollRepair()) this.faultBudget.markRepaired(node);
     if (node.failure === null || node.kvNode === null) return;
     this.report({ event: 'replica-failed', operation: failedOperation(node.failure) });

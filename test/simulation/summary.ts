@@ -27,8 +27,8 @@ export class Summary {
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
-    // Runs with cross-shard transactions (which have prepare commands) are shorter. They are left out of the median,
-    // and judged by their cross-shard counts instead.
+    // Runs with cross-shard transactions (which have prepare commands) are shorter. They are left out of the median
+    // number of operations, and judged by their cross-shard counts instead.
     if (!crossShardCounts.prepares) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
@@ -38,9 +38,8 @@ export class Summary {
   get coverageProblem(): string {
     const rare = CROSS_SHARD_KINDS.filter((kind) => (this.#crossShardCounts[kind] ?? 0) < CROSS_SHARD_COUNT_MIN);
     if (rare.length > 0) return `too few cross-shard operations of these kinds: ${rare.join(', ')}`;
-    const minimumMedians = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
-    const enough = [operations, elections, faults].every((median, i) => median >= (minimumMedians[i] ?? 0));
+    const enough = operations >= 1_000 && elections >= 3 && faults >= 10;
     return enough
       ? ''
       : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
@@ -52,17 +51,18 @@ export class Summary {
 
   /** The statistics as one line of text. */
   get line(): string {
-    const [perSecond, perCpuSecond] = [this.#realMs, this.#cpuMs].map((ms) => (value: number): string => {
-      return Math.round((value * 1_000) / ms).toLocaleString('en');
-    }) as [(value: number) => string, (value: number) => string];
     const [operations, elections, faults] = this.#medians;
-    const simulated = `${perSecond(this.#simulatedMs / 1_000)} simulated seconds per second per process`;
-    const speed = `${perCpuSecond(this.#events)} events per CPU second`;
+    const simulated = `${perSecond(this.#simulatedMs / 1_000, this.#realMs)} simulated seconds per second per process`;
+    const speed = `${perSecond(this.#events, this.#cpuMs)} events per CPU second`;
     const { seed, cpuMs } = this.#slowest;
     const cost = `CPU time per seed: median ${seconds(medianOf(this.#cpuMsPerSeed))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
     const crossShard = CROSS_SHARD_KINDS.map((kind) => `${this.#crossShardCounts[kind] ?? 0} ${kind}`).join(', ');
     return `${simulated}, ${speed}; ${cost}; median per seed: ${operations} operations (seeds without cross-shard transactions), ${elections} elections, ${faults} faults; cross-shard totals: ${crossShard}`;
   }
+}
+
+function perSecond(amount: number, elapsedMs: number): string {
+  return Math.round((amount * 1_000) / elapsedMs).toLocaleString('en');
 }
 
 function seconds(ms: number): string {

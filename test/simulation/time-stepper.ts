@@ -20,7 +20,9 @@ export class TimeStepper {
     this.#livenessTimeoutMs = livenessTimeoutMs;
   }
 
-  /** Signals that a promise may have settled, so that its continuations run before the next event. */
+  /**
+   * Makes pending promise continuations run before the next event. Code that may have resolved a promise must call it.
+   */
   readonly onPromiseSettled = (): void => {
     this.#mayHaveSettled = true;
   };
@@ -48,7 +50,10 @@ export class TimeStepper {
     }
   }
 
-  /** Runs events up to `end`, but stops after one that may have settled a promise. Most events settle none. */
+  /**
+   * Runs events up to `end`, but stops after one that requests a microtask drain or queues a task, and then runs those.
+   * Draining after every event would be slow, and most events resolve no promise.
+   */
   async #stepTo(end: number): Promise<void> {
     const time = this.#time;
     while (time.nextDueAt <= end) {
@@ -58,6 +63,7 @@ export class TimeStepper {
       this.#check();
       if (this.#mayHaveSettled || this.#tasks.length > 0) break;
     }
+    // No event is left before `end`, so this only moves the clock.
     if (time.nextDueAt > end) time.runTo(end);
     while (this.#mayHaveSettled || this.#tasks.length > 0) {
       this.#mayHaveSettled = false;

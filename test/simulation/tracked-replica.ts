@@ -16,7 +16,7 @@ export class TrackedReplica {
   image = new DiskImage();
   /**
    * The disk's contents before it was wiped, rolled back to an older copy or corrupted. Null if none of that happened.
-   * The votes and acknowledgements that it backed were valid when they were sent.
+   * Votes and acknowledgements that were sent earlier are checked against these contents.
    */
   lostImage: DiskImage | null = null;
   /** Whether the replica's removal has started. It must not send or write anything from then on. */
@@ -24,12 +24,16 @@ export class TrackedReplica {
   /** Whether the removal is durable. The replica must never reappear from then on. */
   isRemovalDurable = false;
   readonly #id: ReplicaId;
+  /**
+   * The multi-Raft layer in which `#runningReplica` was looked up. A restart replaces it, which invalidates that cached
+   * value.
+   */
   #multiRaft: object | null = null;
   #runningReplica: Replica<PendingRequest> | null = null;
 
   /**
-   * @param id - The replica id. Pass 0 for the meta group, whose replica ids are node ids, because a joining node has
-   *   no id yet.
+   * @param id - The replica id, or 0 to use the node's id. The meta group (which stores the cluster's metadata) passes
+   *   0: its replica ids are node ids, and a joining node receives its id only later.
    */
   constructor(node: SimulatedNode, group: number, id: ReplicaId) {
     this.node = node;

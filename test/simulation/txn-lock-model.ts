@@ -1,12 +1,14 @@
 // An independent model of a group's transaction locks, computed from its log. See docs/log-format.md.
 //
 // A cross-shard transaction is a two-phase commit. One shard, the coordinator, executes it, and the others are
-// participants. It logs four commands:
+// participants. It logs four commands, each of which uses its general-purpose `number` field differently:
 //
 // - prepare: a participant locks its keys, and returns their values (the read set). `number` is the coordinator.
-// - import: the coordinator copies the read set into its log. `number` is the term in which it may be used.
+// - import: the coordinator copies the read set into its log. `number` is the term in which the copy may be used.
 // - decide: the coordinator ends the import, and produces the changes (the write set).
 // - resolve: the participant applies the write set, and unlocks the keys. `number` is the write set's highest revision.
+//
+// A revision numbers a group's commands. A batch is a list of commands that is accepted or rejected as a whole.
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
@@ -16,6 +18,7 @@ import { containsKey, hex, type ShardRange } from './shard-range.js';
 const LOCK_ID_BYTES = 16;
 const READ_SET_HEADER_BYTES = 28;
 const ITEM_HEADER_BYTES = 24;
+/** The kinds of command whose batch is accepted even if their key is locked. */
 const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
 /** The group's state at a batch's position in the log. */
@@ -46,7 +49,7 @@ export class TxnLockModel {
 
   /** Returns whether all keys of the command are in the group's range and unlocked, or are imported. */
   canAccessKeys(command: DecodedCommand, inCrossShardBatch: boolean, { range, term }: ApplyContext): boolean {
-    if (command.key.length === 0) return true;
+    if (command.key.length === 0) return true; // the command has no key
     const [{ kind }, key] = [command, hex(command.key)];
     if (!containsKey(range, key))
       return (
@@ -54,7 +57,7 @@ export class TxnLockModel {
         [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key))
       );
     if (kind === COMMAND.deleteRange) {
-      const end = hex(command.value);
+      const end = hex(command.value); // a range deletion stores its end key as the value
       return (
         (range.end === '' || end <= range.end) &&
         !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end)
@@ -75,8 +78,12 @@ export class TxnLockModel {
     } else if (kind === COMMAND.import)
       this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
     else if (kind === COMMAND.decide) this.#imported.delete(lockId());
-    else if (kind === COMMAND.resolve && number < revision && decodeTxnPayloadHeader(value).count === 0)
-      this.#locked.delete(lockId());
+    else if (kind === COMMAND.resolve) {
+      // The store refuses a write set with a revision that this group has not passed yet. The header's `count` is the
+      // number of parts of the write set that are still to come.
+      if (number < revision && decodeTxnPayloadHeader(value).count === 0) this.#locked.delete(lockId());
+    }
+    // A locked key does not expire.
     return kind !== COMMAND.expire || !this.#lockedKeys.includes(hex(key));
   }
 

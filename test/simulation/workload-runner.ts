@@ -31,9 +31,10 @@ export interface WorkloadRunnerDeps {
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
   readonly nodeIds: readonly number[];
-  /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
+  /** Makes the simulator run pending promise continuations before virtual time advances. */
   readonly onPromiseSettled: () => void;
   readonly onSuccess: (input: Input, isHttp: boolean) => void;
+  /** Called when a real client has connected, with its key-value interface and its process's clock. */
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
   readonly onUnexpectedError: (error: unknown) => void;
 }
@@ -44,14 +45,19 @@ const RETRY_MS = 50;
  * to check.
  */
 const BACKOFF_FACTOR = 5;
-/** After this many writes with unknown outcome, a caller whose last call failed only reads until a call succeeds. */
+/**
+ * Once the run has this many writes with unknown outcome, a caller whose last call failed sends only reads, until one
+ * of them succeeds.
+ */
 const UNKNOWN_WRITES_MAX = 48;
 
 /** The time that a client has to move from a node without a leader to one that can serve it. */
 const FIND_LEADER_TIMEOUT_MS = 10_000;
 
-/** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. The final reads use index 99. */
+/** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. */
 const CALLER_IDS_PER_CLIENT = 100;
+/** The caller index of the reads at the end of a run. */
+const FINAL_READ_CALLER = 99;
 
 /** A simulated client process. */
 interface WorkloadClient {
@@ -79,6 +85,7 @@ export class WorkloadRunner {
   succeeded = 0;
   failed = 0;
   #unknownWrites = 0;
+  /** Set to stop the callers from making further calls. */
   stopped = false;
 
   constructor(deps: WorkloadRunnerDeps) {
@@ -123,12 +130,13 @@ export class WorkloadRunner {
     for (const client of this.#clients) {
       if (!client.ready || !client.supports(request)) continue;
       const deadline = this.#deps.time.now() + FIND_LEADER_TIMEOUT_MS;
-      let succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
+      let succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + FINAL_READ_CALLER, request);
       while (!succeeded && client.discoversNodes && this.#deps.time.now() < deadline) {
         // Wait before retrying, because a failed call may not have advanced virtual time.
         await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve));
-        succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
+        succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + FINAL_READ_CALLER, request);
       }
+      // A client that knows only the initial addresses may fail, because all of those nodes may have been removed.
       if (!succeeded && client.discoversNodes)
         throw new Violation('Liveness', `client ${client.id} cannot read although all faults are healed`);
     }
@@ -169,6 +177,7 @@ export class WorkloadRunner {
     const { time, trace } = this.#deps;
     const history = this.#deps.history();
     const operationId = history.call(caller, request.input, time.now());
+    // `trace.write` is null unless a readable log was requested.
     if (trace.write !== null)
       trace.log(`client ${caller} invokes operation ${operationId}: ${JSON.stringify(request.input)}`);
     this.inFlight++;
@@ -249,7 +258,7 @@ class SimulatedClient implements WorkloadClient {
     const clientOptions = {
       timeoutMs: options.timeoutMs,
       connectTimeoutMs: 500,
-      silenceMs: 200,
+      silenceMs: 200, // the idle time after which the client pings its node
       queueCommandsMax: options.clientQueueCommandsMax,
     };
     const { clock } = this;
@@ -308,6 +317,7 @@ function isWrongCluster(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_WRONG_CLUSTER';
 }
 
+/** Creates the clock of a client process, with a random drift. Any of its callbacks may resolve a promise. */
 function createClientClock({ time, prng, options, onPromiseSettled }: WorkloadRunnerDeps): ProcessClock {
   const clock = new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
   clock.onRun = onPromiseSettled;

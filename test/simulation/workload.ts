@@ -27,8 +27,9 @@ export interface WorkloadOptions {
   readonly readFraction: number;
   readonly valueBytes: number;
   /**
-   * The run option of the same name. A positive value means that there may be several shards. Range deletions then have
-   * no limit, because the effect of a limited one on a single key cannot be checked.
+   * The mean time between shard splits and moves. A positive value means that there may be several shards. Range
+   * deletions then have no limit: with shards, each key is checked separately, and whether a limit spares a key depends
+   * on the other keys.
    */
   readonly placementEveryMs?: number;
 }
@@ -50,7 +51,7 @@ export class Workload {
   #counter = 0;
   /** The most recent successful transaction. */
   #lastTransaction: { readonly keys: readonly string[]; readonly revision: number } | null = null;
-  /** Conditions that require the revisions which the most recent cross-shard read returned. */
+  /** Transaction conditions which hold if the keys of the most recent cross-shard read have not changed since. */
   #lastReadConditions: readonly Condition[] = [];
 
   constructor(options: WorkloadOptions, prng: Prng) {
@@ -73,13 +74,13 @@ export class Workload {
       if (isCrossShard) return this.#crossShardRead();
       if (prng.chance(READ_ALL_FRACTION)) return this.readAll();
       return prng.pick([
-        () => this.#get(1, state),
-        () => this.#get(1, state),
-        () => this.#get(3, state),
+        () => this.#get(/* maxKeys */ 1, state),
+        () => this.#get(/* maxKeys */ 1, state),
+        () => this.#get(/* maxKeys */ 3, state),
         () => this.#scan(),
       ])();
     }
-    if (isCrossShard) return this.#transact(prng.chance(0.3) ? this.#lastReadConditions : [], 2);
+    if (isCrossShard) return this.#transact(prng.chance(0.3) ? this.#lastReadConditions : [], /* changesMin */ 2);
     const put = () => this.#put();
     const append = () => this.#append();
     const increment = () => this.#increment();
@@ -87,7 +88,7 @@ export class Workload {
     const rare = prng.pick([
       () => this.#delete(),
       () => this.#deleteRange(),
-      () => this.#transact(prng.chance(0.5) ? [this.#condition(this.#anyKey())] : [], 1),
+      () => this.#transact(prng.chance(0.5) ? [this.#condition(this.#anyKey())] : [], /* changesMin */ 1),
     ]);
     return prng.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
   }
@@ -109,6 +110,7 @@ export class Workload {
   /** Returns a cross-shard read. It often reads the keys of the last transaction, which may still be locked. */
   #crossShardRead(): WorkloadRequest {
     const prng = this.#prng;
+    // A point-in-time scan over all three kinds of key, in small pages.
     if (prng.chance(0.1))
       return scan({
         first: this.#randomKey('l'),
@@ -174,6 +176,7 @@ export class Workload {
 
   #put(): WorkloadRequest {
     const [key, value] = [this.#randomKey('r'), this.#uniqueValue()];
+    // Whether the write also returns the entry that it replaces.
     const previous = this.#prng.chance(0.3);
     return {
       input: { op: 'put', key, value },
@@ -320,6 +323,7 @@ export function recordFailure(
   error: EraftError,
   timeMs: number,
 ): boolean {
+  // These errors are results: the write was executed, and refused because of the stored value.
   if (error.code === 'ERAFT_NOT_A_NUMBER' || error.code === 'ERAFT_OUT_OF_RANGE') {
     history.returned(operationId, { refused: true }, timeMs);
     return false;

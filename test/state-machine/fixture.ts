@@ -1,3 +1,4 @@
+// Helpers for tests of `ReplicatedStateMachine`, which replicates an application's own state machine.
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -23,7 +24,7 @@ export async function threePeers(): Promise<Record<1 | 2 | 3, string>> {
   return { 1: await freeAddress(), 2: await freeAddress(), 3: await freeAddress() };
 }
 
-/** Owns the data directories and the replicas of one test, and removes them when it is disposed. */
+/** Owns the data directories and the nodes of one test, and removes them when it is disposed. */
 export class Fixture implements AsyncDisposable {
   readonly #root = mkdtempSync(join(tmpdir(), 'eraft-engine-'));
   readonly #opened: ReplicatedList[] = [];

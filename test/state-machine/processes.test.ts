@@ -50,6 +50,7 @@ test('when nodes are killed under load, singly or together, no acknowledged comm
   const peers = await threePeers();
   const child = join(import.meta.dirname, 'child.js');
   for (const ids of [IDS, [1], [2], [3], IDS]) {
+    // Kills and restarts these nodes, and waits until each has had 300 commands acknowledged.
     await children.stop(ids);
     await Promise.all(
       ids.map((id) => children.start(id, 300, child, JSON.stringify({ id, peers, dir: fixture.dir(id) }))),

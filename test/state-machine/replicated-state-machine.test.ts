@@ -1,4 +1,6 @@
 // Tests the public API of `ReplicatedStateMachine` with real directories and sockets.
+//
+// The journal is the stored sequence of committed commands, which is replayed on top of the latest snapshot.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type EraftError, ReplicatedStateMachine, Store } from '../../ts/index.js';
@@ -24,6 +26,7 @@ test('commands are applied in order, close() waits for them, and a reopen restor
   await using fixture = new Fixture();
   const replica = await fixture.open('a');
   const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
+  // A few commands have their own options, and the others use the defaults.
   const results = items.map((item, i) => replica.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
   assert.deepEqual(await Promise.all(results), [...items.keys()]);
   await replica.snapshot();

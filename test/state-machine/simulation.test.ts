@@ -40,6 +40,7 @@ test('the same seed gives the same run, even concurrently with other runs', asyn
 });
 
 const { apply } = ChecksumStateMachine.prototype;
+/** For each bug, the check that must detect it, and the members that introduce it into the state machine. */
 const BUGS: Record<
   string,
   [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]

@@ -1,4 +1,7 @@
 // Tests snapshots of an application's state machine, concurrently with commands and failures.
+//
+// Snapshots and the journal (the sequence of committed commands) are stored as keys of a private key-value store, which
+// `JournalStore` accesses.
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
@@ -30,6 +33,7 @@ class SlowSnapshotStateMachine extends ListStateMachine {
 test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
     assert.deepEqual(
+      // Each piece has a 4-byte length prefix.
       await Readable.from(
         unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length),
       ).toArray(),
@@ -99,10 +103,12 @@ test('only the latest snapshot and the commands since the previous snapshot are 
     await replica.snapshot();
   }
   await replica.close();
-  await using node = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
-  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...FAST_OPTIONS });
+  await using kvNode = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
+  await using rows = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
   let keyPrefixes = '';
   for await (const { key } of rows.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
+  // One snapshot chunk, the snapshot's head (metadata), the last journal position, one batch of commands, and the
+  // fencing key. See journal-store.ts.
   assert.equal(keyPrefixes, 'chjjw');
 
   const head = await rows.readHead('stale');
@@ -117,8 +123,8 @@ test('only the latest snapshot and the commands since the previous snapshot are 
 
 test('a journal append fails if its key would belong to another shard', async () => {
   await using fixture = new Fixture();
-  await using node = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
-  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...FAST_OPTIONS });
+  await using kvNode = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
+  await using rows = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
   assert.equal(await rows.add(new Uint8Array(1), {}), 1);
   await rows.cluster.split('j\0');
   await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });

@@ -1,3 +1,4 @@
+// Example state machines for the tests of `ReplicatedStateMachine`.
 import { crc32 } from 'node:zlib';
 import type { StateMachine } from '../../ts/index.js';
 

@@ -1,11 +1,9 @@
 // The child process of lifecycle.test.ts. It opens the storage engine, and then exits in the way that its `scenario`
 // argument selects.
 import { Worker } from 'node:worker_threads';
-import { COMMAND } from '../../ts/proto/command-batch.js';
 import { GROUP, putBatch, StorageDriver } from '../support/storage.js';
 
 const [, , dir = '', scenario = ''] = process.argv;
-process.exitCode = COMMAND.put === 1 ? 0 : 99;
 
 function printLine(line: string): void {
   process.stdout.write(`${line}\n`);

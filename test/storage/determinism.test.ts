@@ -1,4 +1,6 @@
 // An in-memory storage engine in stepped mode must be deterministic, because the simulator depends on it.
+//
+// In stepped mode the storage engine has no threads, and works only when `step()` is called.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
@@ -39,6 +41,7 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
     scratch.add(`k${Math.floor(random() * KEYS)}`);
     const read = encodePart(1, scratch.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
     storage.stateMachine.read(1, read, 0, read.length, out, 0);
+    // The output starts with the length of the result, which is zero if the read needs the disk.
     pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
     runUntilIdle();
     storage.takeResponses(out, 0);

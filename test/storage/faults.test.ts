@@ -1,5 +1,9 @@
 // Tests corrupt files, I/O errors and power loss. The storage engine must either recover or report an error, and never
 // return wrong data.
+//
+// In stepped mode the storage engine has no threads, and works only when `step()` is called. Tests in that mode use an
+// in-memory disk that can inject faults. The store is the RocksDB state machine, and a frame is a checksummed unit of
+// the WAL.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -101,7 +105,7 @@ test('after a power loss, every entry that was reported as durable is recovered'
       durable = fixture.storage.poll().durableSeq;
     }
     fixture.storage.crash(seed);
-    assert.equal(fixture.storage.poll().failureCode, 12);
+    assert.equal(fixture.storage.poll().failureCode, 12); // ERAFT_CLOSED
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
     assert.ok(
       reopened.lastIndex >= durable && reopened.lastIndex <= seed,
@@ -143,7 +147,7 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   fixture.submit(putBatch({ a: '2' }));
   fixture.storage.failOperation(1, 'error');
   runUntilIdle(fixture.storage);
-  assert.equal(fixture.storage.poll().failureCode, 48);
+  assert.equal(fixture.storage.poll().failureCode, 48); // ERAFT_FAILED
   assert.equal(fixture.storage.poll().durableSeq, 1);
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(fixture.storage.failure());
   assert.throws(() => fixture.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
@@ -206,7 +210,7 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   storage.stateMachine.flush();
   runUntilIdle(storage);
   assert.equal(storage.poll().diskFull, true);
-  setMemoryDiskCapacity('controls', -1);
+  setMemoryDiskCapacity('controls', -1); // Removes the limit.
   storage.stateMachine.flush();
   runUntilIdle(storage);
   assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
@@ -241,6 +245,7 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     const { description, ...damageInfo } = group.damaged;
     assertMentions(description, name);
     assertGolden('description of the damage', maskNumbers(description));
+    // `maybeIndex`, `maybeTerm` and `maybeVote` describe the latest state that the lost part may have held.
     assert.deepEqual(damageInfo, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
     if (!repair) fixture.storage.setRepaired(GROUP);

@@ -1,4 +1,5 @@
-// Tests the lifecycle of a group across the native boundary: split, key range lookup, wrong-shard errors and removal.
+// Tests the lifecycle of a Raft group in the storage engine: split, key range lookup, wrong-shard errors and removal. A
+// split gives the upper keys of the parent group to a new child group. A tombstone durably records a removed replica.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeFromWire } from '../../ts/base/errors.js';
@@ -9,6 +10,7 @@ import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { encodePart, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 
+/** An encoded membership, which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 /** A node id that needs more than 32 bits. */
 const NODE_ID = 7 * 2 ** 32 + 1;
@@ -23,6 +25,7 @@ async function split(fixture: StorageDriver, splitRecord: Split): Promise<void> 
   slab.set(payload, RECORD_HEADER_BYTES);
   const index = ++fixture.lastIndex;
   fixture.storage.log.sealRecord(slab, 0, end, RECORD_KINDS.split, GROUP, index, 1, 5, fixture.nextRevision, 0);
+  // The child's group id, term, vote and commit index.
   const hardStates = new Float64Array([splitRecord.group, 3, NODE_ID, 0]);
   const walSequence = fixture.storage.log.submit(slab, 0, slab.length, hardStates, 1);
   fixture.storage.log.startWrite();
@@ -66,6 +69,7 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.deepEqual([range?.start, range?.end, range?.system], [bytes(''), bytes('m'), false]);
   assert.deepEqual(stateMachine.keyRange(2)?.start, bytes('m'));
   assert.equal(stateMachine.getCached(GROUP, bytes('z'), new Uint8Array(8)), CACHED_READ.notInMemory);
+  // A non-negative result is the length of the value.
   assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
   assert.deepEqual(
     [await readErrorCode(fixture, GROUP, 'a'), await readErrorCode(fixture, GROUP, 'z')],
@@ -82,6 +86,7 @@ test('a split creates a child group with its own key range, which survives a reo
     .map((state) => [state.group, state.vote, state.compactedIndex, state.conf]);
   assert.deepEqual(groups.at(-1), [2, NODE_ID, 2, CONF]);
 
+  // 9 is the tag, a request id that is returned with the response.
   fixture.storage.removeReplica(2, NODE_ID, 9);
   const [response] = await fixture.waitForResponses();
   assert.deepEqual([response?.tag, response?.status, response?.bytes.length], [9, 0, 0]);

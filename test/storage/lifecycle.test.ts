@@ -1,5 +1,7 @@
 // Tests opening and closing the storage engine. A data directory can be open only once at a time, and no kind of
 // process exit may hang or crash.
+//
+// A directory's identity consists of its node id, its own random id (`uid`), and the bootstrap id of its cluster.
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -45,7 +47,7 @@ test('storage opens with default options, close() is idempotent, and later calls
   assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
   await Promise.all([storage.close(), storage.close()]);
   await storage.close();
-  assert.equal(storage.poll().failureCode, 12);
+  assert.equal(storage.poll().failureCode, 12); // ERAFT_CLOSED
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
   assert.throws(() => storage.stateMachine.appliedIndex(1), errorWithCode('ERAFT_CLOSED'));
   assert.throws(

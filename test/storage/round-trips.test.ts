@@ -1,4 +1,8 @@
-// Tests each call across the native boundary, with the bytes that the multi-Raft layer would pass.
+// Tests each call from TypeScript into the Rust storage engine, with the bytes that a node would pass.
+//
+// A record is an encoded log entry, which holds batches of commands. Sealing a record writes its header and checksum. A
+// hard state is passed as four numbers: group, term, vote and commit index. An asynchronous call takes a tag, a request
+// id that is returned with its response.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -67,15 +71,21 @@ test('inspect reports the offset of the first invalid record, and rejects an out
     fixture.buildRecord(),
     fixture.buildRecord(putBatch({ b: '2' })),
   ]);
-  const first = records.length - fixture.buildRecord(putBatch({ b: '2' })).length;
+  const lastRecordOffset = records.length - fixture.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
   assert.equal(fixture.storage.log.inspectRecords(records, 0, records.length, out), 3);
-  for (const offset of [first, first + 30, records.length - 1]) {
+  for (const offset of [lastRecordOffset, lastRecordOffset + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
     damaged[offset] = (damaged[offset] ?? 0) ^ 4;
-    assert.equal(fixture.storage.log.inspectRecords(damaged, 0, damaged.length, out), -1 - first, `byte ${offset}`);
+    // An invalid record is reported as -1 minus its offset.
+    const result = fixture.storage.log.inspectRecords(damaged, 0, damaged.length, out);
+    assert.equal(result, -1 - lastRecordOffset, `byte ${offset}`);
   }
-  assert.equal(fixture.storage.log.inspectRecords(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
+  // The input ends inside the second record, which consists of only a header.
+  assert.equal(
+    fixture.storage.log.inspectRecords(records, 0, lastRecordOffset - 8, out),
+    -1 - (lastRecordOffset - RECORD_HEADER_BYTES),
+  );
   const tooSmall = new Float64Array(2 * RECORD_INFO_LENGTH);
   assert.throws(
     () => fixture.storage.log.inspectRecords(records, 0, records.length, tooSmall),
@@ -127,6 +137,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
   await fixture.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
   const frames = Buffer.concat([encodePart(7, readBatch('b', 'x')), encodePart(8, readBatch('a'))]);
   const out = new Uint8Array(4096);
+  // If the output is too small, read() returns the required size, negated.
   const needed = -stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
   assert.equal(
@@ -135,6 +146,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
     'only the first response fits',
   );
   assert.ok(stateMachine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
+  // The first response starts at offset 16: its length (u32), its tag (u32), and then its bytes.
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
   const read = decodeReadResult(out.subarray(24, 24 + view.getUint32(16, true)));
@@ -190,7 +202,10 @@ test('hard state, configuration, entries and the applied index survive a reopen'
   await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
   await fixture.close();
   const reopened = await StorageDriver.open({ dir });
-  assert.deepEqual([reopened.storage.identity.directoryId, reopened.storage.identity.uninitialized], [directoryId, false]);
+  assert.deepEqual(
+    [reopened.storage.identity.directoryId, reopened.storage.identity.uninitialized],
+    [directoryId, false],
+  );
   const [group] = reopened.storage.recoveredGroups();
   assert.ok(group);
   assert.deepEqual([group.term, group.vote, group.commit, group.lastIndex], [5, 2, 1, 1]);

@@ -1,5 +1,7 @@
-// Tests snapshots across the native boundary: creation, chunked transfer, installation, restore and inspection, with
-// threads and in stepped mode.
+// Tests the storage engine's Raft snapshots: creation, chunked transfer, installation, restore and inspection.
+//
+// An asynchronous call takes a tag as its last argument, a request id that is returned with its response. In stepped
+// mode the storage engine has no threads, and works only when `step()` is called.
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,7 +28,9 @@ import {
 } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
+/** Identifies the cluster to which a data directory belongs. */
 const CLUSTER = '0123456789abcdef0123456789abcdef';
+/** An encoded membership, which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 
 const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
@@ -88,7 +92,7 @@ async function sendChunks(
   return next;
 }
 
-/** Opens a replica and writes `entries` entries with large values that compress poorly. */
+/** Opens a storage engine and writes `entries` entries with large values that compress poorly. */
 async function openWithEntries(dir: string, entries: number): Promise<StorageDriver> {
   const fixture = await open(dir, 1);
   for (let n = 0; n < entries; n++) {

@@ -6,8 +6,8 @@ import { GROUP, putBatch, StorageDriver } from '../support/storage.js';
 const { dir, scenario, token } = workerData as { dir?: string; scenario: string; token?: number };
 
 if (token !== undefined) {
-  // Attached mode: applies the parent's entries, reads, and reports the results and responses that this thread
-  // received.
+  // The token identifies the parent's storage engine. This thread applies entry 2, fetches it from the log with tag 5,
+  // and reports the results and responses that it received.
   const fixture = StorageDriver.attach((onProgress) => attachStorage(token, onProgress));
   fixture.storage.stateMachine.apply(GROUP, 2, true, true);
   await fixture.waitUntil(

@@ -1,4 +1,7 @@
 // Tests several handles on one storage engine. Each result and response must go to the handle that requested it.
+//
+// A handle is one JavaScript thread's access to the engine, obtained with the engine's token. Results come from
+// applying entries. Responses come from asynchronous calls, and carry the tag (request id) of their call.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { test } from 'node:test';

@@ -1,4 +1,5 @@
-// Tests TLS on the WebSocket, HTTP and Redis listeners.
+// Tests TLS on the WebSocket, HTTP and Redis listeners. The option `server` selects the HTTP backend: `uws` is
+// uWebSockets.js, and `ws` is node:http with the ws package.
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -41,6 +42,7 @@ const UPGRADE = get(
   'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
 );
 
+/** Asserts that connecting fails with ERAFT_TLS, and with the message that the golden file has under `label`. */
 async function assertConnectRejected(address: string, tls: ClientTlsOptions | undefined, label: string): Promise<void> {
   assertGolden(label, maskDates(await rejectionMessage(Client.connect(address, { tls, timeoutMs }), 'ERAFT_TLS')));
 }

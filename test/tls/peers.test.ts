@@ -1,4 +1,5 @@
-// Tests which certificates the peer port accepts.
+// Tests which certificates the peer port (the port for traffic between nodes) accepts. A node's certificate carries its
+// id in the name `eraft-node-<id>`. A connection begins with a hello frame, or with the join request of a new node.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
@@ -49,6 +50,7 @@ const WITHOUT_CERTIFICATE = [
   [{ ca }, 'no certificate'],
 ] as const;
 
+/** Gives `frame` the sequence number of the first frame on a connection. */
 function asFirstFrame(frame: Uint8Array): Uint8Array {
   stampPeerFrameSequence(frame, 0);
   return frame;

@@ -1,4 +1,5 @@
-// Tests `eraft cert`, and enabling TLS in a cluster of processes as docs/encryption.md describes.
+// Tests `eraft cert`, and enabling TLS in a cluster of processes as docs/encryption.md describes: a first rolling
+// restart makes TLS optional, and a second one makes it mandatory.
 import assert from 'node:assert/strict';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -48,8 +49,10 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
       cert('client', 'eraft-node-1'),
     ]);
     assert.deepEqual([alice.code, secondInit.code, clientNamedAsNode.code], [0, 2, 2]);
+    // Each line that `eraft cert` prints has the name of a certificate, followed by the flags that use it.
     const flagsIn = (text: string, line = 0): string[] => text.split('\n')[line]?.split(' ').slice(1) ?? [];
 
+    // The client port of node `id` is at index `id`, and its peer port at `id + 3`. Index 0 is unused.
     const ports = await Promise.all([0, ...IDS, ...IDS].map(freePort));
     const portOf = (id: number): number => ports[id] ?? 0;
     const endpoints = IDS.map((id) => `127.0.0.1:${portOf(id)}`).join();

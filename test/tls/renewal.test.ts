@@ -1,4 +1,5 @@
-// Tests reloading of TLS files while a node is running.
+// Tests reloading of TLS files while a node is running. The node polls the files, and loads them once two polls in a
+// row have read the same content.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { rename, rm, symlink } from 'node:fs/promises';
@@ -137,6 +138,8 @@ describe('renewal', { concurrency: true }, () => {
       const stolen = { ...(await issueClientCert('thief')), ca: BOTH_CAS };
       const thief = connect({ ...parseHostPort(redisAddress), ...stolen }).on('error', () => undefined);
       await once(thief.resume(), 'secureConnect');
+      // Trust both CAs, switch to certificates of the new CA, then drop the old CA. Id 0 stands for the client. The new
+      // CA is UNTRUSTED_CA, which is untrusted only at the start.
       const steps = [
         async () => ({ ca: BOTH_CAS }),
         async (id: number) => ({

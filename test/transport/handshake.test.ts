@@ -1,4 +1,8 @@
 // Tests the peer handshake: a rejection must name the right node as the cause.
+//
+// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
+// directory, and the bootstrap id is a hash of the cluster's initial configuration. `knownUid` is the uid that the
+// sender has on record for the receiver.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
@@ -34,7 +38,11 @@ test('a node whose data was wiped reports its own identity mismatch, not that it
   const rejection = validateHello(localView({}), hello({ knownDirectoryId: 'old' }), null);
   assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_IDENTITY_MISMATCH', 1]);
   assertGolden('emptied replica', rejection?.publicReason ?? '');
-  const duplicateId = validateHello(localView({}), hello({ knownDirectoryId: 'new', node: 1, directoryId: 'other' }), null);
+  const duplicateId = validateHello(
+    localView({}),
+    hello({ knownDirectoryId: 'new', node: 1, directoryId: 'other' }),
+    null,
+  );
   assert.equal(duplicateId?.code, 'ERAFT_CONFIG');
   const removedPeer = validateHello(localView({ highestNodeId: 4 }), hello({ knownDirectoryId: 'new' }), null);
   assertGolden('removed replica', removedPeer?.publicReason ?? '');

@@ -1,4 +1,8 @@
 // Helpers for transport tests: networks on real sockets, each with a handler that records its callbacks.
+//
+// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
+// directory, and the bootstrap id is a hash of the cluster's initial configuration. An incarnation is a random id for
+// one start of a node.
 import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../ts/base/clock.js';
@@ -26,6 +30,7 @@ export interface RecordedEvent {
 /** A handler that validates hellos as a real node does, and records every callback. */
 export class RecordingHandler implements NetworkHandler {
   readonly events: RecordedEvent[] = [];
+  /** The uid on record for each member, or null if none is known yet. */
   readonly members = new Map<number, string | null>();
   readonly #emitter = new EventEmitter();
   readonly ownHello: PeerHello;
@@ -206,7 +211,7 @@ export async function startFakePeer(onSocket: (socket: Socket) => void): Promise
 
 /**
  * Returns the bytes of a new connection that carries `frames`, numbered from zero. Each frame must already include its
- * tail.
+ * tail, the bulk data that follows the message.
  */
 export function toWireBytes(...frames: readonly Uint8Array[]): Buffer {
   for (const [i, frame] of frames.entries()) stampPeerFrameSequence(frame, i);

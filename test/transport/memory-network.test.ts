@@ -1,4 +1,7 @@
 // Tests the in-memory network in virtual time. It must behave like the TCP network.
+//
+// A hello is the frame that opens a connection between peers. It carries the sender's term, and `announce()` sends it
+// again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';

@@ -1,5 +1,9 @@
 // Tests the TCP network between peers over real sockets: delivery, handshake rejections, invalid input and
 // reconnection.
+//
+// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
+// directory, and the bootstrap id is a hash of the cluster's initial configuration. A frame consists of a prefix, a
+// message and an optional tail of bulk data.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -11,11 +15,11 @@ import {
   closeAll,
   createTestNode,
   dial,
+  directoryIdOf,
   RecordingHandler,
   startAndConnect,
   startFakePeer,
   toWireBytes,
-  directoryIdOf,
 } from './harness.js';
 
 const forwardFrame = (requestId: number, tail: string): Uint8Array =>
@@ -87,7 +91,7 @@ test('frames of every size up to the limit arrive intact', async () => {
   await closeAll(a, b);
 });
 
-const rejections: readonly [name: string, host: RecordingHandler, code: string][] = [
+const rejections: readonly [name: string, handler: RecordingHandler, code: string][] = [
   [
     'a different bootstrap id',
     new RecordingHandler(2, { bootstrapId: 'd'.repeat(32), cluster: '' }),
@@ -98,7 +102,11 @@ const rejections: readonly [name: string, host: RecordingHandler, code: string][
   ['a different node id than the one that was dialled', new RecordingHandler(3), 'ERAFT_CONFIG'],
   ['the id of the local node', new RecordingHandler(1, { directoryId: directoryIdOf(9) }), 'ERAFT_CONFIG'],
   ['the id and directory id of the local node', new RecordingHandler(1), 'ERAFT_CONFIG'],
-  ['a directory id that differs from the recorded one', new RecordingHandler(2, { directoryId: directoryIdOf(9) }), 'ERAFT_IDENTITY_MISMATCH'],
+  [
+    'a directory id that differs from the recorded one',
+    new RecordingHandler(2, { directoryId: directoryIdOf(9) }),
+    'ERAFT_IDENTITY_MISMATCH',
+  ],
   [
     'a different directory id on record for the local node',
     new RecordingHandler(2, { knownDirectoryId: directoryIdOf(9) }),
@@ -129,6 +137,7 @@ for (const [name, handler, code] of rejections) {
 const hello = (overrides: object = {}): Uint8Array =>
   encodePeerHello({ ...new RecordingHandler(2).hello(1), ...overrides });
 
+/** Returns the frame with one byte overwritten. ts/proto/peer-frames.ts shows the field at each offset. */
 function patched(frame: Uint8Array, offset: number, value: number): Uint8Array {
   const copy = toWireBytes(frame);
   copy[offset] = value;

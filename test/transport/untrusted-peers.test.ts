@@ -1,5 +1,8 @@
 // Tests incoming connections that cannot be trusted: unauthenticated clients, and a second process with the id of a
 // peer.
+//
+// Peers start a connection by exchanging hellos, which identify the sender. A uid is the random id of a node's data
+// directory, and an incarnation is a random id for one start of a node.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import type { Socket } from 'node:net';
@@ -12,11 +15,11 @@ import {
   closeAll,
   createTestNode,
   dial,
+  directoryIdOf,
   RecordingHandler,
   startAndConnect,
   startFakePeer,
   toWireBytes,
-  directoryIdOf,
 } from './harness.js';
 
 const helloOf = (handler: RecordingHandler, to = 1): Buffer => toWireBytes(encodePeerHello(handler.hello(to)));
@@ -55,11 +58,12 @@ test('a rejected connection receives no cluster id or directory id, and is close
     socket.write(helloOf(new RecordingHandler(2, helloOverrides)));
     const received = await readUntilClose(socket);
     assert.equal(decodePeerRefusal(received.subarray(PEER_PREFIX_BYTES)).code, code);
-    const report = received.toString('latin1');
-    for (const secret of [CLUSTER_ID, directoryIdOf(1), directoryIdOf(2), 'client-1']) assert.ok(!report.includes(secret), report);
+    const responseText = received.toString('latin1');
+    for (const secret of [CLUSTER_ID, directoryIdOf(1), directoryIdOf(2), 'client-1'])
+      assert.ok(!responseText.includes(secret), responseText);
     for (const directoryId of [directoryIdOf(1), directoryIdOf(2)]) {
       const bytes = Buffer.from(directoryId, 'hex').reverse().toString('latin1');
-      assert.ok(!report.includes(bytes), 'the response must not contain a directory id in binary form');
+      assert.ok(!responseText.includes(bytes), 'the response must not contain a directory id in binary form');
     }
   }
   await closeAll(a); // This waits for every accepted socket to close.

@@ -23,6 +23,7 @@ export type StartAction = ((action: ClusterAction) => void) | undefined;
 export function ConfirmationDialog({ action, onClose }: { action: ClusterAction; onClose: () => void }) {
   const [isBusy, setBusy] = useState(false);
   const [failure, setFailure] = useState('');
+  // A mutable object rather than state, so that a request that is still pending sees the change.
   const [dialogState] = useState(() => ({ closed: false }));
   const close = (): void => {
     if (!dialogState.closed) onClose(); // Call onClose only once, so that a late response does not close a newer dialog.
@@ -169,6 +170,7 @@ export const setShardLeaderAction = ({ id, nodes }: ShardStatus): ClusterAction 
   path: (form) => `shards?op=lead&id=${id}&node=${form.get('node')}`,
 });
 
+/** Cancels the operator's choice of nodes and leader for the shard. */
 export const releaseShardAction = ({ id }: ShardStatus): ClusterAction => ({
   title: `Release shard ${id}`,
   description: 'The cluster chooses the nodes and the leader of the shard automatically again.',

@@ -26,9 +26,7 @@ export function escapeBytes(json: JsonBytes): string {
     .replace(/[^!-~]/g, (char) => toHex([char.charCodeAt(0)], '\\x'));
 }
 
-/**
- * The inverse of `escapeBytes`. After the split, literal text is at the even indexes, and escapes are at the odd ones.
- */
+/** The inverse of `escapeBytes`. `text.split` puts literal text at the even indexes, and escapes at the odd ones. */
 export function unescapeBytes(text: string): Uint8Array {
   const parts = text.split(/(\\\\|\\x[\da-fA-F]{2})/).flatMap((part, i) => {
     if (i % 2 === 0) return [...utf8(part)];

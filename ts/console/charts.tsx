@@ -39,6 +39,7 @@ const TIME_RANGE_MINUTES = { '5 min': 5, '15 min': 15, '1 hour': 60 };
 const MINUTE_MS = 60_000;
 const CHART_HEIGHT_PX = 132;
 
+/** `theme` is part of each chart's key, so that the charts are recreated with new colours when it changes. */
 export function Charts({ points, theme }: { points: readonly TrendPoint[]; theme: string }) {
   const [minutes, setMinutes] = useState(60);
   const visiblePoints = points.filter(({ timeMs }) => timeMs >= (points.at(-1)?.timeMs ?? 0) - minutes * MINUTE_MS);
@@ -129,6 +130,7 @@ function plotOptions(
   return {
     width: element.clientWidth,
     height: CHART_HEIGHT_PX,
+    // Timestamps are in milliseconds.
     ms: 1,
     padding: [8, 16, 0, 0],
     legend: { show: false },
@@ -162,6 +164,7 @@ function plotOptions(
         const stroke = colour(i === 0 ? 'accent' : 'secondary');
         return {
           stroke,
+          // The suffix is a hexadecimal alpha value: about 10% opacity.
           fill: `${stroke}18`,
           width: 1.5,
           points: { show: false, size: 4, fill: stroke, filter: isolatedPointIndexes },
@@ -171,6 +174,7 @@ function plotOptions(
   };
 }
 
+/** Returns the range of the x axis, which spans at least two minutes. */
 function timeRange(firstMs: number, lastMs: number): [number, number] {
   return [Math.min(firstMs, lastMs - 2 * MINUTE_MS), lastMs];
 }

@@ -33,6 +33,7 @@ export function useClusterState(): ClusterState {
   useEffect(() => {
     let previous: ClusterState = {};
     return poll(POLL_INTERVAL_MS, async () => {
+      // Stop requesting until the user signs in, which remounts the console.
       if (previous.user === null) return;
       previous = await fetchClusterState(previous);
       setState(previous);

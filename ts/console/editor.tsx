@@ -16,6 +16,7 @@ type ConflictingEntry = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
 interface EditorProps {
   /** Undefined when a new key is being created. */
   readonly entry: Entry | undefined;
+  /** The initial text of the key field for a new key. */
   readonly prefix: string;
   /** The key prefixes that the user may write. */
   readonly writable: readonly JsonBytes[];
@@ -36,6 +37,7 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
     else if (isEditable)
       void write(key, {
         put: key,
+        // Given a string, `fromJsonBytes` encodes it as UTF-8. `toJsonBytes` then converts the bytes to base64.
         value: toJsonBytes(form.has('escapes') ? unescapeBytes(valueText) : fromJsonBytes(valueText)),
         ttlMs,
       });

@@ -8,6 +8,7 @@ const PAGE_CHARS_MAX = 4_000_000;
 const CHANGES_MAX = 100;
 const UPDATE_INTERVAL_MS = 250;
 
+/** A key with its value. `revision` is the version number of the key's last write. */
 export interface Entry {
   readonly key: JsonBytes;
   readonly value: JsonBytes;
@@ -83,6 +84,7 @@ export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) =
       if (line.startsWith('id: ')) pendingCursor = line.slice(4);
       if (!line.startsWith('data: ')) continue;
       const data = JSON.parse(line.slice(6));
+      // An event is a list of changes, or an error object if the watch failed.
       if (!Array.isArray(data)) throw new HttpError(503, data);
       watchState = { statusText, changes: prependChanges(data, watchState.changes) };
       cursor = pendingCursor;
@@ -103,6 +105,7 @@ export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) =
 }
 
 function prependChanges(batch: readonly Partial<Entry>[], previous: readonly Change[]): readonly Change[] {
+  // Skip the `reset` and `ready` markers, which have no key.
   const keyChanges = batch.filter(({ key }) => key !== undefined);
   const lastSequence = (previous[0]?.sequence ?? 0) + keyChanges.length;
   const time = new Date().toLocaleTimeString();

@@ -41,6 +41,7 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
     [isWatching, prefix],
   );
   const { listing, failure, loadedFor } = useListing(position, watchState);
+  // Going forward appends this page's last key, and going back drops keys. Clicks are ignored while a page loads.
   const goToPage = (page: number): void => {
     if (loadedFor === position)
       setPosition({ prefix, pageEndKeys: [...pageEndKeys, listing?.entries.at(-1)?.key ?? ''].slice(0, page) });
@@ -125,6 +126,7 @@ interface ListingState {
 /** Loads the page at `position`, and reloads it whenever the watch reports a change. */
 function useListing(position: ListPosition, watchState: WatchState | undefined): ListingState {
   const [loaded, setLoaded] = useState<ListingState>({});
+  // A string that changes with every watched change and every change of the watch's status.
   const watchVersion = useRef('');
   watchVersion.current = `${watchState?.statusText} ${watchState?.changes[0]?.sequence}`;
   useLayoutEffect(() => {

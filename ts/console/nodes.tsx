@@ -20,6 +20,7 @@ const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undef
 export function NodeTable({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
   const { nodes, learners = [] } = status;
   const { metaGroup } = assessGroups(status);
+  // `vitals` are a node's health measurements. Each leader reports there how far its followers lag.
   const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []);
   const showActions = startAction !== undefined && nodes.length > 1;
   const renderRow = (node: NodeStatus) => {
@@ -76,6 +77,7 @@ export function NodeTable({ status, startAction }: { status: ClusterStatus; star
 function roleBadge(node: NodeStatus, isVoter: boolean): readonly [name: string, tone: string] {
   if (!isParticipating(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];
+  // The class `unknown` is used only for its neutral grey.
   if (node.role === 'follower') return [isVoter ? 'follower' : 'learner', 'unknown'];
   return ['candidate', 'warning'];
 }

@@ -43,6 +43,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
     ({ state, learners }) => !isFiltered || state !== 'healthy' || learners.length > 0,
   );
   const page = requestedPage * SHARDS_PER_PAGE < listedShards.length ? requestedPage : 0;
+  // Before the first split, `status.shards` is undefined, which hides the actions of the single row.
   const startRowAction = status.shards && startAction;
   const count = status.shardCount ?? 1;
   return (
@@ -64,6 +65,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
           Showing the first {shards.length}. <code>eraft shard list</code> shows all.
         </p>
       )}
+      {/* While a node receives a snapshot, its `problem` field reports the progress. */}
       {status.nodes.map(
         ({ id, vitals, problem }) =>
           vitals?.receiving && (

@@ -4,6 +4,7 @@ import { tokenStore } from './api.js';
 import { formSubmitHandler } from './components.js';
 
 export function SignIn({ onTokenChange }: { onTokenChange: () => void }) {
+  // This form appears only after HTTP 401, so a token that is still stored has been rejected.
   const [wasRejected] = useState(tokenStore.get() !== null);
   const tokenInput = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {

@@ -1,6 +1,6 @@
 // The doctor's check that the nodes can reach each other, and that they are reachable at the addresses they advertise
-// to clients. A probe is the result of requesting the status from one address. A link is one node's view of its
-// connection to a peer.
+// to clients. A probe is the result of requesting the status from one address: either an endpoint that the user passed
+// in `--endpoints`, or an advertised address. A link is one node's view of its connection to a peer.
 import { formatCount, formatIdList } from '../base/format.js';
 import { type Check, type CheckInput, type Finding, idsOf } from './finding.js';
 
@@ -56,6 +56,10 @@ export const checkAddresses: Check = function* (input) {
     : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;
 };
 
+/**
+ * Reports probed addresses that belong to another cluster, and endpoints that do not respond and that no node
+ * advertises.
+ */
 function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
   for (const { address, status: probedStatus, failure } of probes.filter(({ isTlsFailure }) => !isTlsFailure)) {
     if (probedStatus !== undefined && probedStatus.clusterId !== '' && probedStatus.clusterId !== status.clusterId) {
@@ -86,6 +90,7 @@ function* checkAdvertisedAddresses({ reachableNodes, probes }: CheckInput): Gene
   for (const { id, address } of reachableNodes.filter((node) => node.address !== '')) {
     const probe = probes.find((candidate) => candidate.address === address);
     if (probe?.isTlsFailure) continue;
+    // The node that responded at this address. Without a response, the first node that advertises the address.
     const nodeAtAddress = probe?.status?.answeredBy ?? reachableNodes.find((node) => node.address === address)?.id;
     if (spansMachines && LOCAL_ADDRESS.test(address)) {
       yield {

@@ -45,6 +45,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
       remedy: 'Correct the files given by `--tls-cert`, `--tls-key` and `--tls-ca`. They are reloaded within seconds.',
     };
   }
+  // The nodes on which TLS is off or optional.
   const plaintextNodes = reachableNodes.filter(({ tls }) => tls?.optional !== false);
   if (plaintextNodes.length > 0) {
     const plaintextConnections = tlsNodes.reduce((sum, { plainConnections }) => sum + plainConnections, 0);

@@ -51,6 +51,7 @@ export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, nodes:
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
   const reachableNodes = status.nodes.filter(({ reachable }) => reachable);
+  // Vitals are a node's own health measurements, such as its disk latency, clock and open files.
   const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) =>
     vitals === undefined ? [] : [{ ...node, vitals }],
   );
@@ -62,6 +63,10 @@ export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): 
   return { state: worst === 'note' ? 'ok' : worst, checks: results.map(({ result }) => result), findings };
 }
 
+/**
+ * A check is a generator. It yields its findings, and then returns a summary of what it measured, or undefined if it
+ * had no data.
+ */
 function runCheck(
   name: string,
   check: Check,
@@ -79,8 +84,9 @@ function runCheck(
       explanation: capitalize(explanation),
     });
   }
-  const state = checkFindings.sort(bySeverity)[0]?.severity ?? (step.value === undefined ? 'unknown' : 'ok');
-  return { result: { name, state, observed: step.value ?? 'no data' }, checkFindings };
+  const observed = step.value;
+  const state = checkFindings.sort(bySeverity)[0]?.severity ?? (observed === undefined ? 'unknown' : 'ok');
+  return { result: { name, state, observed: observed ?? 'no data' }, checkFindings };
 }
 
 function bySeverity(a: Finding, b: Finding): number {

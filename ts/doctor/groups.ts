@@ -43,6 +43,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
       remedy: 'Look for overloaded machines and slow disks, or raise `--election-timeout-ms`.',
     };
   }
+  // The status truncates its list of shards if there are very many.
   const unlistedCount = (status.shardCount ?? 1) - shards.length;
   const withLeaderCount = shards.filter(({ leader }) => leader !== null).length;
   return `${withLeaderCount} of ${formatCount(shards.length, 'shard')} available${unlistedCount > 0 ? `; ${unlistedCount} more not checked` : ''}`;

@@ -12,8 +12,9 @@ const SYNC_MS_MAX = 25;
 const SYNCS_MIN = 10;
 const SYNC_STALLED_MS = 1_000;
 /**
- * The free space below which a disk is reported: twice the default size limit of the log. A small disk needs only a
- * quarter of its size, but every disk needs room for a second copy of the store.
+ * The free space below which a disk is reported: twice the default size limit of the log. On a small disk, the
+ * threshold is lowered to a quarter of the disk's size. It is never less than the size of the store, because installing
+ * a snapshot needs room for a second copy.
  */
 const FREE_BYTES_MIN = 1024 ** 3;
 const CLOCK_SKEW_MS_MAX = 1_000;

@@ -9,8 +9,8 @@ function formatOverLimit(dimension: keyof SplitLimits, limit: number): string {
 }
 
 /**
- * Describes the split that created a shard: `from` is the parent shard, and `by` the cause. Shard 1 holds all keys
- * before the first split.
+ * Describes the split that created a shard: `from` is the id of the parent shard, and `by` the cause. Parent 1 is shown
+ * as "the whole store", because that group held all keys until the first split.
  */
 export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {
   return `from ${from === 1 ? 'the whole store' : from} ${by === 'manual' ? 'manually' : `by ${by} (${formatOverLimit(by, limit)})`}`;

@@ -43,6 +43,7 @@ export function computeTrendPoint(
               (1000 * (current[counter] - previous[counter])) / (current.uptimeMs - previous.uptimeMs),
           ),
         );
+  // `writeSeconds` is a histogram of write latencies, with the same bucket bounds on every node.
   const { bounds = [], counts = [] } = vitalsPairs[0]?.current.writeSeconds ?? {};
   const bucketDeltas = counts.map((_, i) =>
     sum((current, previous) => (current.writeSeconds.counts[i] ?? 0) - (previous.writeSeconds.counts[i] ?? 0)),

@@ -142,7 +142,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
       takeSnippet('store.backup'),
       takeSnippet('kv.status'),
     );
-    await machine1.run(combinedProgram, /1 made.*1: leader/s);
+    await machine1.run(combinedProgram, /1 done.*1: leader/s);
     const writes = `setInterval(() => kv.put('session/8', 'changed'), 50);`;
     await stopAll([
       await machine1.start(

@@ -8,7 +8,7 @@ import { decodeUsersRequest, NO_RIGHTS, prefixToBytes, type UsersRequest } from 
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, hasErrorCode, type Target } from '../decoder.js';
-import { HEX_ID, jsonInTable, jsonOf, textOf, DIRECTORY_ID } from './helpers.js';
+import { DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, textOf } from './helpers.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
 const USER_TABLE: UserTable = {

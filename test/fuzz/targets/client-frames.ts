@@ -41,7 +41,7 @@ import {
   encodeLockRequests,
 } from '../../../ts/proto/txn.js';
 import { decoder, type Target } from '../decoder.js';
-import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, DIRECTORY_ID } from './helpers.js';
+import { clientFrameDecoder, DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z } from './helpers.js';
 
 const RANGE = { first: KEY_A, end: KEY_Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };

@@ -11,7 +11,7 @@ import { parseEtagRevision, percentDecode, Query, splitOnce } from '../../../ts/
 import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
-import { EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf, DIRECTORY_ID } from './helpers.js';
+import { DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
 
 /** One shard's part of a watch cursor, the token with which a client resumes a watch. */
 const SHARD_CURSOR = { cluster: HEX_ID, group: 2, position: 5, first: KEY_A, end: KEY_Z, nextUnsentKey: EMPTY };

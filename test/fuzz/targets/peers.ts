@@ -39,7 +39,7 @@ import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
-import { afterHeader, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, DIRECTORY_ID } from './helpers.js';
+import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
 
 const peerFrameDecoder = afterHeader(PEER_PREFIX_BYTES);
 const payloadDecoder = afterHeader(0);

@@ -30,7 +30,17 @@ import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../
 import { parseClusterStatus } from '../../../ts/proto/status.js';
 import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
-import { clientFrameDecoder, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z, textOf, DIRECTORY_ID } from './helpers.js';
+import {
+  clientFrameDecoder,
+  DIRECTORY_ID,
+  HEX_ID,
+  jsonInTable,
+  jsonOf,
+  KEY_A,
+  KEY_M,
+  KEY_Z,
+  textOf,
+} from './helpers.js';
 
 const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
 const isWebSocketProtocolError = (error: unknown): boolean => error instanceof WebSocketProtocolError;
@@ -183,7 +193,17 @@ export const RESPONSES: Target = {
       nextId: 2,
       voters: 3,
       level: { number: 1, since: '0.1.0' },
-      nodes: [{ id: 1, directoryId: DIRECTORY_ID, role: 'voter', address: 'a:1', peerAddress: 'a:2', connected: true, leader: true }],
+      nodes: [
+        {
+          id: 1,
+          directoryId: DIRECTORY_ID,
+          role: 'voter',
+          address: 'a:1',
+          peerAddress: 'a:2',
+          connected: true,
+          leader: true,
+        },
+      ],
     }),
     check: ({ level, nodes }) => [
       level.since.length,

@@ -1,5 +1,6 @@
 # Skips tests that use an unsupported command or that are known differences. main.ts appends this file to Redis's test
-# runner, after it defines ::absent and ::differences.
+# runner, after it defines ::absent (a pattern that matches the unsupported commands) and ::differences (substrings of
+# test names). `caller` matches the text before a command name: `r`, a client variable, or `call(` in a Lua script.
 rename test run_test
 
 proc test {name code args} {

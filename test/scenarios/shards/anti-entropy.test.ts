@@ -1,5 +1,7 @@
-// Anti-entropy: nodes recover descriptor broadcasts that they missed because a send queue was full or the node was
-// under repair.
+// Anti-entropy. Each node keeps a *shard map* with the key range, members and leader of every shard, and shard leaders
+// broadcast changes to it. Nodes compare digests of their maps to recover broadcasts that they missed, because a send
+// queue was full or the node was under repair. The *meta leader* leads the group that stores cluster metadata, and
+// directs splits and moves. A quiesced shard is idle and sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
@@ -30,7 +32,7 @@ function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids):
   return candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
 }
 
-/** Returns a shard that has no replica on the meta leader, where the placement controller runs. */
+/** Returns a shard that has no replica on the meta leader. `digit` is the shard's first key. */
 async function remoteShard(store: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
   const { shards } = await store.fetchShards();
   const metaLeader = store.sim.leader();
@@ -45,7 +47,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const { id, digit, metaLeader } = await remoteShard(store);
   await store.runFor(2_000);
   const groupIds = (): number[] =>
-    sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((group) => group.groupId) ?? []);
+    sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((replica) => replica.groupId) ?? []);
   const lastIndex = (): number =>
     Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
@@ -84,7 +86,7 @@ test('a node learns of the shards that were created while it waited for its reco
   await store.start(rolledBack);
   for (const digit of '0369') await store.runUntilDone(store.textKv.put(digit, 'x'));
   await store.crash(rolledBack, crashedNode);
-  node.rollBack(); // After this rollback, the node must hear from all its peers before it participates.
+  node.rollBack(); // Restore the old copy. The node then waits for all its peers (its recovery quorum).
   const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
   await store.start(rolledBack);
   await store.runUntil(() => problem() !== '', 'the node to detect the rollback');
@@ -116,9 +118,10 @@ test('after half of all control messages are lost, the shard maps converge and n
   await using store = await ShardedHarness.open({ seed: 3, nodes: 5, splits: SPLITS });
   const { sim, cluster } = store;
   const { hub, random } = sim;
+  // Control messages, such as broadcasts and digests, are outside the Raft protocol. Byte 12 is a peer frame's kind.
   const isControlFrame = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
   hub.faultModel = (_from, _to, frame) => ({
-    delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3],
+    delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3], // An empty list drops the frame.
     inOrder: true,
   });
   for (const key of ['1', '2', '4', '5', '7', '8']) await store.runUntilDone(cluster.split(key));
@@ -140,6 +143,7 @@ test('after half of all control messages are lost, the shard maps converge and n
     if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
   await store.runFor(20_000);
+  // Every message must be a digest of the whole map, and all digests must be equal.
   const sums = messages.map((message) =>
     message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,
   );

@@ -1,3 +1,4 @@
+// The workload of the multi-shard scenarios. Each key has one writer, so its expected value is always known.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import type { Store } from '../../simulation/workload.js';

@@ -1,4 +1,7 @@
-// Automatic splits by size and by load, and the cases in which a split would not help and is not made.
+// Automatic splits by size and by load, and the cases in which a split would not help and is not made. A shard splits
+// when it exceeds the `size` limit, or exceeds the `load` limit (requests per second) for `splitAfterMs`. Its `origin`
+// records the shard that it was split from, and why. A manual `move` creates a *placement override*, which lasts until
+// `release`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -25,6 +28,7 @@ const paddedKey = (i: number): string => String(i).padStart(6, '0');
 const sortedLines = (text: string): string => text.split('\n').sort().join('\n');
 const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
 
+/** Writes `mib` MiB of values under numbered keys that start with `prefix`. */
 async function fill(store: ShardedHarness, prefix: string, mib: number, ttlMs?: number): Promise<void> {
   for (let i = 0; i < (mib * MiB) / VALUE.length; i++)
     await store.runUntilDone(store.client.put(`${prefix}${paddedKey(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
@@ -40,6 +44,7 @@ async function stableShards(store: ShardedHarness): Promise<readonly ShardInfo[]
   }
 }
 
+/** Returns the warnings about shards that are over a limit but were not split, one per line. */
 async function splitWarnings(store: ShardedHarness): Promise<string> {
   return unsplitShardWarnings(await store.runUntilDone(store.client.status())).join('\n');
 }
@@ -97,6 +102,7 @@ test('a store far over the size limit splits into even shards despite crashes, a
   }
   await store.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
   const startIndexes = (await stableShards(store)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
+  // The 4 MiB are 512 values of 8 KiB, so the last shard ends at index 512.
   const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
   assert.ok(
     sizesMiB.every((mib) => mib > 0.35 && mib <= 1),
@@ -171,6 +177,8 @@ test('load that a split would not spread causes no split, and the status gives t
   await store.runUntilDone(store.cluster.setSplitLimits({ load: 500 }));
   const { client } = store;
   const randomKey = (): string => paddedKey(store.randomInt(1_000));
+  // Each case has a golden-file label (undefined if no warning is expected), a duration as a multiple of
+  // SPLIT_AFTER_MS, and a request.
   const loads: [string | undefined, number, (i: number) => Promise<unknown>][] = [
     ['load on one key', 2, (i) => client.increment(i % 10 === 0 ? randomKey() : paddedKey(500))],
     ['sequential load', 2, (i) => client.put(paddedKey(i), 'v')],
@@ -195,6 +203,7 @@ test('load, even on missing keys, causes at most four splits per node', async ()
   const read = () => store.client.get(paddedKey(store.randomInt(1_000)));
   await load(store, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
   const warnings = await splitWarnings(store);
+  // Each warning must name the limit of eight splits: four for each of the two nodes.
   for (const warning of warnings.split('\n')) assert.ok(numbersIn(warning).slice(1).includes(8), warning);
   // The number of shards that are over the limit varies, so duplicate lines are removed.
   assertGolden('too many splits by load', [...new Set(maskNumbers(warnings).split('\n'))].join('\n'));

@@ -1,4 +1,5 @@
-// Tests from MIT 6.824, lab 4B: clients keep running while nodes join, leave and crash, and shards move.
+// Tests from MIT's distributed systems course 6.824, lab 4B: clients keep running while nodes join, leave and crash,
+// and shards move. `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated.
 import { seededTest, seeds } from '../../support/seeds.js';
 import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { AppendChecker } from './append-checker.js';

@@ -1,4 +1,7 @@
-// Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other.
+// Calls that share a cross-shard snapshot, or run concurrently with one, must not interfere with each other. A
+// cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard. Taking
+// it briefly pauses writes while the read snapshots are *pinned*. `openThreeShards` creates one shard for each of the
+// keys 1, 2 and 3, and node n leads the shard of key n.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -28,6 +31,7 @@ test('a getMany that finishes does not release the cross-shard snapshot that it 
     await store.runFor(i);
   }
   for (const stop of loops) await stop();
+  // Wait longer than the 10 s idle timeout of a snapshot that only getMany uses.
   await store.runFor(11_000);
   for (const scan of scans) await store.runUntilDone(scan.next());
 });
@@ -48,6 +52,7 @@ test('nodes at their limit of concurrent backups still send their shards to each
   await using store = await openThreeShards(5503);
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
+  // Start eight backups, the limit, on each of nodes 1 and 2.
   for (let backupId = 1; backupId <= 16; backupId++)
     store.sim
       .kvNode(1 + (backupId % 2))

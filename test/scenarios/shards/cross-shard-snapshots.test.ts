@@ -1,4 +1,9 @@
-// Cross-shard snapshots, as used by snapshot scans, backups and getMany.
+// A cross-shard snapshot is a point-in-time view of several shards, made of one RocksDB read snapshot per shard.
+// Snapshot scans, backups and getMany use it. The leader of each shard runs four steps: *probe* (check that the shard
+// is available), *drain* (wait until no transaction holds locks), *pin* (pause writes and open the read snapshot) and
+// *validate* (check that nothing changed, and resume writes). `openThreeShards` creates one shard for each of the keys
+// 1, 2 and 3, and node n leads the shard of key n. `delaySnapshotStep(harness, step, node, ms)` delays one step on one
+// node.
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
@@ -30,6 +35,7 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
+/** Returns the id of the n-th shard in key order, counting from 1. */
 const nthShardId = async (store: ShardedHarness, n: number): Promise<number> =>
   (await store.fetchShards()).shards[n - 1]?.id ?? 0;
 
@@ -93,9 +99,9 @@ test('a cross-shard snapshot is retried if a shard leader is deposed after its p
   await delaySnapshotStep(store, 'pin', 3, 300);
   dropRaftMessages(store, 2);
   for (const id of [1, 3]) {
-    const group = replicaOn(store.sim, id, shard);
-    group?.raft.onUnreachable(group.raft.leader);
-    group?.schedule();
+    const replica = replicaOn(store.sim, id, shard);
+    replica?.raft.onUnreachable(replica.raft.leader); // Starts an election without waiting for the timeout.
+    replica?.schedule();
   }
   await store.runFor(100);
   await store.runUntilDone(kv.put('2', 'cause'));
@@ -115,9 +121,9 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
   const put = kv.put('2', 'cause');
   await store.runFor(10);
   dropRaftMessages(store, 1);
-  const group = replicaOn(store.sim, 2, shard);
-  assert.ok(group?.raft.transferLeadershipTo(replicaOnNode(group.conf, 1)));
-  group?.schedule();
+  const replica = replicaOn(store.sim, 2, shard);
+  assert.ok(replica?.raft.transferLeadershipTo(replicaOnNode(replica.conf, 1)));
+  replica?.schedule();
   await store.runUntilDone(put);
   await store.runUntilDone(kv.put('3', 'effect'));
   assert.deepEqual(await store.runUntilDone(scan), ['cause', 'effect']);
@@ -126,6 +132,7 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
 test('a cross-shard snapshot is retried if a shard splits before its pin', async () => {
   await using store = await openThreeShards(1914);
   await store.runUntilDone(store.textKv.put('27', 'split off'));
+  // The callback makes the backup retry whenever a leader is unavailable.
   const backup = buffer(store.sim.kvNode(1).service.backup(() => true));
   await delaySnapshotStep(store, 'drain', 3, 1_000);
   await store.runUntilDone(store.cluster.split('25'));

@@ -1,14 +1,18 @@
 // Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
-// can delay.
+// can delay. A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the
+// *coordinator* shard executes the transaction in its own log, and the participant then applies the resulting writes
+// and unlocks the keys (resolve).
 import { WRITE_FRAME_HEADERS_OFFSET } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
+/** The shard below the split key 5, with one of its keys. `COORDINATOR` is the shard above it. */
 export const PARTICIPANT = { key: '1', nodes: [1, 2, 3] };
 export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
 
+/** The offset of the client frame inside a peer frame that forwards it. */
 const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 32;
 
 export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
@@ -22,6 +26,7 @@ export async function openDisjointShards(seed: number): Promise<ShardedHarness> 
 
 type FrameMatcher = (from: number, frame: Uint8Array) => boolean;
 
+/** Matches a write frame whose first command has this kind, such as `COMMAND.prepare`. */
 export const isTxnStep =
   (kind: number): FrameMatcher =>
   (_, frame) =>
@@ -32,7 +37,8 @@ export const isParticipantResponse: FrameMatcher = (from, frame) =>
 
 /**
  * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of
- * `delays`, after that many milliseconds. Returns a function that counts the matching frames sent so far.
+ * `delays`, after that many milliseconds, so an empty list drops the frame. Replaces any earlier rule. Returns a
+ * function that counts the matching frames sent so far.
  */
 export function delayMessages(
   { sim }: ShardedHarness,

@@ -1,5 +1,6 @@
-// Disk usage of sharded nodes, including challenge 1 of MIT 6.824, lab 4B: a node frees the space of a replica that
-// moves away.
+// Disk usage of sharded nodes, including challenge 1 of MIT's distributed systems course 6.824, lab 4B: a node frees
+// the space of a replica that moves away. Each character of `splits` is a split key. A quiesced shard is idle and sends
+// no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -30,8 +31,8 @@ test('Challenge1Delete: after repeated moves, the cluster stores about three cop
   ]) {
     for (const { id } of shards) await store.runUntilDone(store.cluster.move(id, nodes));
     await store.runFor(1_500); // Removed replicas are deleted in the background.
-    const { nodes: replicas } = await store.runUntilDone(store.client.status());
-    const bytes = replicas.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
+    const { nodes: nodeStatuses } = await store.runUntilDone(store.client.status());
+    const bytes = nodeStatuses.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
     const expectedBytes = REPLICAS * ALL_KEYS.length * VALUE_BYTES;
     assert.ok(
       bytes > 0.9 * expectedBytes && bytes < 1.5 * expectedBytes,

@@ -1,4 +1,7 @@
-// Cross-shard getMany.
+// `getMany` of keys in several shards must return a point-in-time view. It first uses *double collect*: it reads the
+// keys in two rounds, and accepts the result if nothing changed. Otherwise it takes a cross-shard snapshot, which
+// briefly pauses writes, and which the tests count by its `drain` step. `openThreeShards` creates one shard for each of
+// the keys 1, 2 and 3, and node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FRAME } from '../../../ts/proto/frame.js';
@@ -86,6 +89,7 @@ test('a repeated getMany takes one round if its keys are unchanged, and returns 
   });
   await store.runUntilDone(getManyValues(kv, ['1', '2x']));
   reads = 0;
+  // One round is two reads, one per shard.
   assert.deepEqual([await store.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
   await store.runUntilDone(store.textKv.put('2x', 'new'));
   assert.deepEqual([await store.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);

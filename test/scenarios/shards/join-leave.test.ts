@@ -1,4 +1,6 @@
-// Tests from MIT 6.824, lab 4B: nodes join and leave, one change at a time.
+// Tests from MIT's distributed systems course 6.824, lab 4B: nodes join and leave, one change at a time.
+// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. A manual `move`
+// creates a *placement override*, which lasts until `release`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { toBuildInfo } from '../../../ts/base/feature-level.js';
@@ -55,6 +57,7 @@ test('a node that joins at the address of a crashed learner does not evict it wh
   const { peerAddress: address = '' } = (await store.runUntilDone(store.cluster.nodes())).at(-1) ?? {};
   await store.crash(learner);
   await store.runFor(2_000);
+  /** Joins a node with a new data directory id at the learner's address. Returns the ids of all nodes. */
   const joinAs = async (directoryId: string): Promise<number[]> => {
     const { nodes } = await store.runUntilDone(
       store.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),

@@ -1,5 +1,7 @@
-// A key stays locked while the coordinator of its transaction has no quorum. Only calls that use this key may be
-// blocked, and they must keep their order.
+// A key stays locked while the coordinator of its cross-shard transaction has no quorum. Only calls that use this key
+// may be blocked, and they must keep their order. A cross-shard transaction uses two-phase commit: the *participant*
+// shard locks its keys (prepare), the *coordinator* shard executes the transaction in its own log, and the participant
+// then applies the resulting writes and unlocks the keys (resolve).
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
@@ -16,7 +18,7 @@ import {
 
 type TextClient = ShardedHarness['textKv'];
 
-/** The id of the first client that `connect` creates, after the store's default client. */
+/** The id of the first client that `connect` creates, after the harness's default client. */
 const SECOND_CLIENT = 2;
 
 const outcomeOf = (call: Promise<unknown>): Promise<string | undefined> =>
@@ -25,6 +27,7 @@ const outcomeOf = (call: Promise<unknown>): Promise<string | undefined> =>
     (error: EraftError) => error.outcome,
   );
 
+/** Writes `value` to several keys in one transaction. Each character of `keys` is a key. */
 const putAll = (kv: TextClient, keys: string, value: string, timeoutMs = 5_000) =>
   kv.transact(
     [...keys].map((put) => ({ put, value })),
@@ -32,8 +35,8 @@ const putAll = (kv: TextClient, keys: string, value: string, timeoutMs = 5_000) 
   );
 
 /**
- * Opens a store in which key 1 is locked for a crashed coordinator. Key 0 is in the same shard, and key 3 is in
- * another, healthy shard.
+ * Opens a cluster in which key 1 is locked for a crashed coordinator. Key 0 is in the same shard, and key 3 is in
+ * another, healthy shard. If `knowsSplit` is false, the client has not yet learned of the split that separates them.
  */
 async function openWithLockedKey(seed: number, knowsSplit = true): Promise<{ store: ShardedHarness; kv: TextClient }> {
   const store = await openDisjointShards(seed);
@@ -42,7 +45,7 @@ async function openWithLockedKey(seed: number, knowsSplit = true): Promise<{ sto
   await store.runUntilDone(store.cluster.split('2'));
   await moveShard(store, '3', PARTICIPANT.nodes);
   if (knowsSplit) await store.runUntilDone(kv.put('3', 'x'));
-  delayMessages(store, [isTxnStep(COMMAND.resolve)], []);
+  delayMessages(store, [isTxnStep(COMMAND.resolve)], []); // Drop the message that would unlock key 1.
   await store.runUntilDone(putAll(store.textKv, '17', 'lent'));
   await store.crash(...COORDINATOR.nodes);
   await store.runFor(3_000);

@@ -1,4 +1,6 @@
-// Tests from MIT 6.824, lab 4B: nodes that are down during several placement changes.
+// Tests from MIT's distributed systems course 6.824, lab 4B: nodes that are down during several placement changes.
+// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated. A *rollback* replaces
+// a node's data directory with an older copy. A quiesced shard is idle and sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -9,6 +11,7 @@ import { SMALL_LOG } from './small-log.js';
 async function waitForAssignedReplicas(store: ShardedHarness, node: number): Promise<void> {
   const { shards } = await store.waitForStablePlacement();
   const assigned = shards.filter(({ nodes }) => nodes.includes(node)).map(({ id }) => id);
+  // Group 1 holds the cluster's metadata, and is not listed as a shard.
   const localShards = (): number[] =>
     (store.sim.node(node).multiRaft?.replicas ?? []).map(({ groupId }) => groupId).filter((id) => id > 1);
   await store.runUntil(
@@ -63,7 +66,7 @@ test('a node with a rolled-back data directory receives its replicas again, even
   const problem = (): string | undefined => store.sim.kvNode(2).service.status().problem;
   await store.start(2);
   await store.runUntil(() => problem() !== undefined, 'node 2 to detect the rollback');
-  await store.crash(2); // Node 2 is waiting for node 5, which is in its recovery quorum.
+  await store.crash(2); // Node 2 is still waiting for node 5, whose response it needs to recover.
   await store.start(2);
   await store.runFor(500);
   await store.start(5);

@@ -1,5 +1,5 @@
-// Resources that all shards of a node share, whether active or quiesced: the disk, the catch-up rate limit and the
-// metrics.
+// Resources that all shards of a node share: the disk, the rate limit for catching up followers, and the metrics. They
+// also cover *quiesced* shards, which are idle and send no heartbeats. Each character of `splits` is a split key.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
@@ -53,6 +53,7 @@ test('the snapshot of an idle shard is deleted after it has been unused for a mi
 test('a call that fails validation does not make the client treat a healthy shard as unresponsive', async () => {
   await using store = await ShardedHarness.open({ seed: 4803, nodes: 3, splits: '5' });
   const client = await store.connect({ queueCommandsMax: 100 });
+  // The first call loads the client's shard map.
   await store.runUntilDone(client.put('7', 'the map'));
   await assert.rejects(client.put('7', new Uint8Array(2 * MiB)), { code: 'ERAFT_VALUE_TOO_LARGE' });
   await store.runFor(1_000);

@@ -1,5 +1,6 @@
-// Challenge 2 of MIT 6.824, lab 4B: shards that a change does not affect stay available, and a shard is served as soon
-// as its own move finishes.
+// Challenge 2 of MIT's distributed systems course 6.824, lab 4B: shards that a change does not affect stay available,
+// and a shard is served as soon as its own move finishes. `AppendChecker` appends to keys in all shards, and asserts
+// that no append is lost or repeated. The *meta group* is the Raft group that stores cluster metadata.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../../support/golden.js';
@@ -92,6 +93,7 @@ test('calls that wait for a shard without a quorum leave client queue capacity f
   await using store = await ShardedHarness.open({ seed: 4504, nodes: 6 });
   await placeInTwoHalves(store);
   const client = await store.connect({ queueCommandsMax: 64 });
+  // The first call loads the client's shard map.
   await store.runUntilDone(client.put('9', 'the map'));
   await store.crash(1, 2);
   const rejections = new Set<string>();

@@ -1,4 +1,6 @@
-// Partial partitions: two nodes cannot reach each other, but both reach all other nodes and their clients.
+// Partial partitions: two nodes cannot reach each other, but both reach all other nodes and their clients. Leadership
+// should then move to a node that reaches all others. `sim.leader()` is the leader of group 1, which stores cluster
+// metadata, and all keys if `splits` is empty. A quiesced shard is idle and sends no heartbeats.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -10,18 +12,19 @@ function leaderships({ sim }: ShardedHarness): string[] {
   const descriptions = sim.ids.flatMap((id) =>
     (sim.node(id).multiRaft?.replicas ?? [])
       .filter(({ raft }) => raft.role === 'leader')
-      .map((group) => `group ${group.groupId}, term ${group.raft.term}: node ${id}`),
+      .map((replica) => `group ${replica.groupId}, term ${replica.raft.term}: node ${id}`),
   );
   return descriptions.sort();
 }
 
+/** Returns the nodes that lead at least one group. The node id is the last character of a description. */
 const leadersOf = (store: ShardedHarness): Set<number> =>
   new Set(leaderships(store).map((text) => Number(text.at(-1))));
 
 function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): void {
   hub.partitionOneWay(a, b);
   hub.partitionOneWay(b, a);
-  hub.disconnect(a, b); // Real connections also close when they fall silent.
+  hub.disconnect(a, b); // A real connection also closes when no traffic arrives.
 }
 
 for (const nodes of [3, 5]) {

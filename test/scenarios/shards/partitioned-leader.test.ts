@@ -9,6 +9,7 @@ test('clients switch away from a partitioned former leader quickly, even with a 
   const leaderOf = (group: number, candidates = sim.ids): number =>
     candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
   const { shards } = await store.fetchShards();
+  // Pick a shard whose leader is not also the leader of the cluster's metadata group.
   const shard = shards.find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(shard !== undefined);
   const key = `${Buffer.from(shard.start).toString() || '0'}k`;

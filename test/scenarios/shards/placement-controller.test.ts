@@ -1,4 +1,7 @@
-// Tests from MIT 6.824, lab 4A: shard placement as nodes join and leave, and as operators move shards.
+// Tests from MIT's distributed systems course 6.824, lab 4A: shard placement as nodes join and leave, and as operators
+// move shards. The *placement controller* balances replicas and leaders across nodes, like TiKV's PD. It runs on the
+// *meta leader*, the leader of the group that stores cluster metadata. A `Configuration` is one numbered version of the
+// shard layout. `move` and `lead` create *overrides*, which the controller obeys until `release`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { formatStatus } from '../../../ts/cli/commands/status.js';
@@ -33,6 +36,7 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
   await using store = await ShardedHarness.open({ seed: 4101, nodes: 3, splits: '123456789' });
   let before = await store.waitForStablePlacement();
   assertBalanced(before, [1, 2, 3]);
+  // Each pair is a new node and the number of the 30 replicas that it must receive.
   for (const [id, share] of [
     [4, 7],
     [5, 6],

@@ -1,4 +1,6 @@
-// Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing.
+// Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing. The tests
+// hold a read back with backpressure: a node sends no read response to a connection whose *send capacity* is 'none'. A
+// *stale* read is served by the local replica without contacting the leader.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SendCapacity } from '../../../ts/base/send-capacity.js';
@@ -13,6 +15,7 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 /** A client whose send capacity a test can set to 'none', which blocks its reads. */
 class SlowReader extends FrameClient {
   sendCapacity: SendCapacity = 'any';
+  /** The number of entries in the last scan page, or -1 if no page has arrived. */
   entryCount = -1;
 
   override reply(frame: Uint8Array): void {
@@ -136,6 +139,7 @@ test('while a replica is moving to a node, a cached read there reports a cache m
   });
   await store.runUntil(() => {
     const value = store.sim.kvNode(fixture.nonMember).service.getCached(Buffer.from('00'));
+    // `getCached` returns null on a cache miss, and undefined if the key does not exist.
     outcomes.add(value === null ? 'not in memory' : value === undefined ? 'absent' : 'there');
     return isMoveDone;
   }, 'the move to finish');

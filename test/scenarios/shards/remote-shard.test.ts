@@ -1,4 +1,5 @@
-// Requests that arrive at a node that has no replica of their shard.
+// Requests that arrive at a node that has no replica of their shard. The node forwards them to the shard's leader,
+// which it finds in its *shard map*. The *meta group* stores cluster metadata, and its leader is `sim.leader()`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -96,6 +97,7 @@ test('a non-member that receives a misrouted request names the leader of that sh
   const { shardMap } = sim.node(first).multiRaft ?? {};
   const descriptor = shardMap?.find(id);
   assert.ok(descriptor !== undefined);
+  // Make `first` believe that `second`, another non-member, leads the shard.
   shardMap?.merge({ ...descriptor, term: descriptor.term + 1, leader: second });
   const response = new FrameClient(sim).call(first, withGroup(id, putFrame([{ key: '0', value: 'x' }])));
   assert.ok(response.kind === 'error');

@@ -1,4 +1,5 @@
-// Each shard has its own revision counter, but callers may pass a revision of any shard as `minRevision`.
+// Each shard has its own revision counter, but callers may pass a revision of any shard as `minRevision`. A stale read
+// waits until the local replica has reached `minRevision`, so a revision from a busier shard must not block it forever.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../../support/simulated/frames.js';

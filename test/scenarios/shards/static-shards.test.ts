@@ -1,4 +1,5 @@
-// Test from MIT 6.824, lab 4B: shards with a fixed placement, while some nodes are down.
+// Test from MIT's distributed systems course 6.824, lab 4B: shards with a fixed placement, while some nodes are down.
+// `AppendChecker` appends to keys in all shards, and asserts that no append is lost or repeated.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DIGIT_KEYS, LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-harness.js';

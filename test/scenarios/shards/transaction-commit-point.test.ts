@@ -1,5 +1,7 @@
 // A cross-shard transaction takes effect at its entry in the coordinator's log. Nothing is visible before that entry is
-// committed.
+// committed. A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the
+// *coordinator* shard executes the transaction in its own log, and the participant then applies the resulting writes
+// and unlocks the keys (resolve). Key 1 is in the participant, and key 7 in the coordinator.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { blockedTransactionWarnings } from '../../../ts/doctor/shard-messages.js';
@@ -50,7 +52,7 @@ function abortedAfter(store: ShardedHarness, ms: number): AbortSignal {
 test('a key locked for a coordinator without a quorum blocks only the calls that use that key', async () => {
   await using store = await openDisjointShards(5303);
   const kv = (await store.connect()).as('utf8', 'utf8');
-  delayMessages(store, [isTxnStep(COMMAND.resolve)], []);
+  delayMessages(store, [isTxnStep(COMMAND.resolve)], []); // Drop the message that would unlock key 1.
   await store.runUntilDone(store.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   await store.crash(...COORDINATOR.nodes);
   const waiting = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);

@@ -1,4 +1,5 @@
-// A sequence of pipelined calls must have the same results on one shard and on several.
+// A sequence of pipelined calls must have the same results on one shard and on several. The calls are random, and are
+// sent without waiting for earlier responses. Each character of a `splits` string is a split key.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Condition, Operation } from '../../../ts/client/key-value.js';
@@ -34,6 +35,10 @@ function randomCall(store: ShardedHarness): Call {
   );
 }
 
+/**
+ * Sends the calls, and starts one of `splits` at every 60th call. Returns each call's result and each key's final value
+ * as JSON, without revisions, which depend on the sharding.
+ */
 async function outcomesOf(store: ShardedHarness, calls: readonly Call[], splits: string): Promise<string[]> {
   const [kv, outcomes, pendingSplits] = [store.textKv, [] as Promise<unknown>[], [] as Promise<unknown>[]];
   for (const [i, call] of calls.entries()) {

@@ -1,5 +1,8 @@
-// A participant receives write sets in chunks, and those of different transactions in any order. Stale reads must still
-// return a state that existed at some point in time.
+// A cross-shard transaction uses two-phase commit: the *participant* shard locks its keys (prepare), the *coordinator*
+// shard executes the transaction in its own log, and the participant then applies the resulting writes and unlocks the
+// keys (resolve). These writes, the *write set*, arrive in chunks, and those of different transactions in any order.
+// Stale reads, which a replica serves without contacting its leader, must still return a state that existed at some
+// point in time. Keys 1 and 3 are in the participant, and key 7 in the coordinator.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
@@ -10,6 +13,7 @@ const STALE = { consistency: 'stale' } as const;
 /** Two values of this size do not fit in one chunk of a write set. */
 const LARGE_VALUE_BYTES = 600_000;
 
+/** Delays every resolve message except the first by 300 ms. */
 function delayLaterResolveSteps(store: ShardedHarness): void {
   let resolveCount = 0;
   const isLater = (from: number, frame: Uint8Array): boolean =>

@@ -1,4 +1,11 @@
-// Cross-shard transactions, with delays and faults at each step of two-phase commit.
+// Cross-shard transactions, with delays and faults at each step of two-phase commit. The *participant* shard locks its
+// keys and returns their values, the *read set* (prepare). The *coordinator* shard executes the transaction in its own
+// log, which produces the *write set* (decide). The participant applies the write set and unlocks the keys (resolve),
+// and the coordinator then deletes its record (forget). A participant that waits too long sends a decide command
+// itself, to request an abort.
+//
+// Each character of a string such as '17' is a key. With `openDisjointShards`, keys below 5 are in the participant and
+// the others in the coordinator. `delayMessages` with an empty list of delays drops the messages.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
@@ -66,7 +73,7 @@ test('a read set that arrives after its participant requested an abort is not us
   const other = await connectClient(store);
   const delayedCount = delayMessages(
     store,
-    [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150],
+    [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150], // Large enough to hold a read set.
     [800],
   );
   const delayedTransaction = incrementAll(store.textKv, '17');
@@ -120,7 +127,7 @@ test('locked keys that a split moves to a child shard still receive the writes o
   // Drop abort requests, so that the coordinator must find the moved keys itself.
   delayMessages(store, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   await store.runFor(3_000);
-  delayMessages(store, [], []);
+  delayMessages(store, [], []); // Deliver all messages again.
   assert.deepEqual(await readValues(store, '137'), ['1', '1', '1']);
   await waitForNoTransactions(store);
 });
@@ -149,7 +156,7 @@ test('after all nodes restart, the new leaders resolve an orphaned transaction',
   delayMessages(store, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
   await store.runUntilDone(incrementAll(store.textKv, '17'));
   await store.crash(...store.sim.ids);
-  delayMessages(store, [], []);
+  delayMessages(store, [], []); // Deliver all messages again.
   await store.start(...store.sim.ids);
   await store.runFor(5_000);
   await waitForNoTransactions(store);

@@ -1,5 +1,6 @@
-// Tests from MIT 6.824, lab 4B: nodes join and leave while messages are lost and reordered, and client connections
-// break.
+// Tests from MIT's distributed systems course 6.824, lab 4B: nodes join and leave while messages are lost and
+// reordered, and client connections break. `AppendChecker` appends to keys in all shards, and asserts that no append is
+// lost or repeated.
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
 import { seededTest, seeds } from '../../support/seeds.js';

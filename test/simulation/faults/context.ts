@@ -20,9 +20,11 @@ export interface SimulationContext {
   readonly prng: Prng;
   readonly cluster: Cluster;
   readonly nodes: readonly SimulatedNode[];
+  /** Delays and corrupts messages between nodes. */
   readonly networkFaults: NetworkFaults;
   readonly clientNetwork: ClientNetwork;
   readonly clientIds: readonly number[];
+  /** Limits the faults that destroy data, so that the cluster can always recover. */
   readonly faultBudget: FaultBudget;
   /** Returns the virtual time in ms. */
   now(): number;
@@ -53,7 +55,10 @@ export function pickRunning(sim: SimulationContext): SimulatedNode | null {
   return running.length === 0 ? null : sim.prng.pick(running);
 }
 
-/** Picks the meta group's leader with probability 0.5, and otherwise a random running node. */
+/**
+ * Picks a running node: with probability 0.5 the leader of the meta group (the Raft group with the cluster's metadata)
+ * if there is one, and otherwise a random node.
+ */
 export function pickPreferringLeader(sim: SimulationContext): SimulatedNode | null {
   const leader = sim.cluster.leader();
   if (leader !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leader);

@@ -11,6 +11,7 @@ import { drawFaultDuration, type Fault, pickPreferringLeader, pickRunning, type 
 const FAULT_WINDOW_OPERATIONS = 60;
 /** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
 const FULL_DISK_DURATION_FACTOR = 5;
+const UNLIMITED_CAPACITY = -1;
 
 /** Picks one node, or several whose disks fail together: often all but the leader. */
 function pickVictims(sim: SimulationContext): readonly SimulatedNode[] {
@@ -59,18 +60,15 @@ function failUpcomingOperation(sim: SimulationContext, fault: DiskFault): string
 export const failedWrite: Fault = (sim) => failUpcomingOperation(sim, 'error');
 export const shortWrite: Fault = (sim) => failUpcomingOperation(sim, 'short');
 
-/**
- * Stops all files from growing for a while, or fails a single operation for lack of space. A capacity of 1 byte makes
- * the disk full, and -1 removes the limit.
- */
+/** Stops all files from growing for a while, or fails a single operation for lack of space. */
 export const fullDisk: Fault = (sim) => {
   const victim = pickPreferringLeader(sim);
   if (victim === null) return null;
   if (sim.prng.chance(0.2)) return failUpcomingOperation(sim, 'full');
   const ms = FULL_DISK_DURATION_FACTOR * drawFaultDuration(sim);
   sim.expectFailure(victim, 'full');
-  victim.limitCapacity(1);
-  sim.schedule(ms, () => victim.limitCapacity(-1));
+  victim.limitCapacity(/* bytes */ 1);
+  sim.schedule(ms, () => victim.limitCapacity(UNLIMITED_CAPACITY));
   return `the disk of node ${victim.id} is full for ${ms.toFixed(0)} ms`;
 };
 
@@ -93,6 +91,7 @@ export const bitRot: Fault = (sim) => {
   const seed = sim.prng.nextSeed();
   sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   sim.enqueueTask(async () => {
+    // An empty result means that the log had no acknowledged data to corrupt, so nothing was lost.
     if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);
   });
   return `bits flip in the log of node ${victim.id}`;
@@ -103,6 +102,8 @@ export const bitRot: Fault = (sim) => {
  */
 export const wipeDisk: Fault = (sim) => {
   const { faultBudget, prng, options } = sim;
+  // In a run with several shards, a wipe may sometimes destroy a shard's quorum. `canWipeDisk` permits that, whereas
+  // `canLoseDisk` requires every shard to survive.
   const mayLoseShards = options.placementEveryMs > 0 && prng.chance(0.3);
   const victim = pickDiskToLose(sim, (node) =>
     mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node),
@@ -116,12 +117,13 @@ export const wipeDisk: Fault = (sim) => {
 };
 
 /**
- * Works in two steps. First it stops a node and copies its data directory. A later injection restores the copy, once
- * all peers have recorded a newer incarnation (the random id of one start) of the node, by which they can detect the
- * rollback.
+ * Replaces a node's data directory with an older copy. This takes two injections. The first stops a node and copies its
+ * directory. A later one restores the copy, but only if every peer can detect that: each start of a node has a random
+ * id, and the peers must have recorded a start that came after the copy.
  */
 export const rollBackDirectory: Fault = (sim) => {
   const { faultBudget, prng } = sim;
+  // `kvNode` is the node's process, and is null while the node is down.
   const candidates = sim.nodes.filter((node) => node.kvNode !== null && faultBudget.canLoseDisk(node));
   const members = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
   const peersOf = (node: SimulatedNode) => members.filter((other) => other !== node && !other.wiped);

@@ -36,7 +36,7 @@ function newestLeader(sim: SimulationContext, group: number): SimulatedNode | nu
 }
 
 /**
- * Isolates one leader after another, together with some clients, at or shortly after its election. Each one is
+ * Isolates one leader after another, together with some clients, at or shortly after its election. Each leader is
  * reconnected when its successor is isolated. The leaders thus have entries that no other replica has, and the logs
  * diverge as in figure 8 of the Raft paper.
  */
@@ -142,13 +142,14 @@ export const strandLeader: Fault = (sim) => {
 };
 
 /**
- * Starts a leadership transfer in the meta group. Sometimes crashes the leader or isolates one of the two nodes during
- * it.
+ * Starts a leadership transfer in the meta group. During the transfer, sometimes crashes the leader, or isolates the
+ * leader or the transferee.
  */
 export const transferLeadership: Fault = (sim) => {
   const leader = newestLeader(sim, META_GROUP);
   if (leader?.raft?.transferLeadership() !== true) return null;
   const transferee = leader.raft.transferee;
+  // The Raft core was called directly, so wake the node to send the resulting messages.
   leader.multiRaft?.requestTurn();
   const { prng, options } = sim;
   const delayMs = options.latencyMs * prng.between(0, 6);

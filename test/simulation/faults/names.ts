@@ -1,6 +1,6 @@
 /**
- * The faults from which a run draws. Packet loss, duplication, reordering and clock drift are separate run options. In
- * log repair, a node that lost log entries receives them again from its peers.
+ * The faults from which a simulation run picks at random. Packet loss, duplication, reordering and clock drift are
+ * separate run options. "Log repair" means that a node which lost log entries receives them again from its peers.
  */
 export const FAULTS = [
   'crash', // one, several or all nodes lose power or are stopped
@@ -23,10 +23,10 @@ export const FAULTS = [
   'slow-disk',
   'hung-disk',
   'failed-write', // a disk operation fails, which stops the node until it is restarted
-  'short-write',
+  'short-write', // a disk write stores only part of its bytes
   'full-disk',
   'store-write', // writes to RocksDB fail a few times, or until the node stops
-  'store-flush',
+  'store-flush', // a RocksDB flush fails
   'bit-rot', // bits flip in a node's acknowledged log data, which then needs log repair
   'rollback-data-dir', // a data directory is copied and later rolled back to the copy, which then needs log repair
   'power-loss', // the power fails in the middle of a disk operation

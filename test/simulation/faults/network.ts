@@ -31,7 +31,8 @@ export function peersOf(sim: SimulationContext, id: number): number[] {
 }
 
 /**
- * With probability 0.5, extends a partition to the clients: each one reaches either the nodes in `side` or the others.
+ * With probability 0.5, extends a partition to the clients: each client reaches either only the nodes in `side` or only
+ * the other nodes.
  *
  * @returns A function that heals the clients' partition.
  */
@@ -39,6 +40,7 @@ export function partitionClients(sim: SimulationContext, side: readonly number[]
   if (sim.prng.chance(0.5)) return () => undefined;
   const sameSideClients = sim.prng.subset(sim.clientIds, 0.5);
   const otherSideClients = sim.clientIds.filter((client) => !sameSideClients.includes(client));
+  // The second argument lists the clients that cannot reach the node.
   for (const id of sim.cluster.ids)
     sim.clientNetwork.partition(id, side.includes(id) ? otherSideClients : sameSideClients);
   return () => {

@@ -51,6 +51,7 @@ export const lagPastCompaction: Fault = (sim) => {
 function compact(node: SimulatedNode): void {
   if (!node.running) return;
   node.kvNode?.service.snapshots.compact().catch((error: unknown) => {
+    // Other faults may make the compaction fail with an EraftError. Any other error is a bug.
     if (!EraftError.is(error)) throw error;
   });
 }
@@ -62,6 +63,7 @@ const WAIT_FOR_ACTIVITY_MS = 2_000;
  * middle.
  */
 export const crashWhenBusy: Fault = (sim) => {
+  // `diskMs` is the typical duration of one disk operation.
   const { diskMs } = sim.options;
   const deadline = sim.now() + WAIT_FOR_ACTIVITY_MS;
   const poll = (): void => {
@@ -85,6 +87,7 @@ export const pause: Fault = (sim) => {
   const ms = drawFaultDuration(sim);
   clock.pause();
   sim.schedule(ms, () => {
+    // Each process has its own clock, so a different clock means that the node has restarted since the pause.
     if (victim.clock === clock) victim.resume();
   });
   return `node ${victim.id} is paused for ${ms.toFixed(0)} ms`;

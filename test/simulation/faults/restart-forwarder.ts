@@ -3,11 +3,11 @@ import { drawFaultDuration, type Fault } from './context.js';
 const RESTARTS_MAX = 5;
 
 /**
- * Tests that a restarted node does not mistake a response to its previous process for one of its own.
+ * Tests that a restarted node does not mistake a response to its previous process for a response to a new request.
  *
- * Partitions all clients from the leader, so that the followers must forward requests to it. One follower is restarted
- * repeatedly, each time after only a few requests. Its disk is slow and the other followers' acknowledgements are
- * delayed, so the leader responds late, often after the restart.
+ * Partitions all clients from the leader, so that the followers must forward requests to the leader. One follower is
+ * restarted repeatedly, each time after only a few requests. That follower's disk is slow and the other followers'
+ * acknowledgements are delayed, so the leader responds late, often after the restart.
  */
 export const restartForwarder: Fault = (sim) => {
   const { prng, options, networkFaults } = sim;

@@ -2,8 +2,8 @@
 import { drawFaultDuration, type Fault, pickPreferringLeader, type SimulationContext } from './context.js';
 
 /**
- * How many consecutive writes fail. The engine retries a failed write several times, so it survives the small counts.
- * The large one stops the node.
+ * How many consecutive writes fail. The node retries a failed write several times, so it survives 1 or 3 failures, but
+ * 1,000 stop it.
  */
 const FAILED_WRITE_COUNTS = [1, 3, 1_000] as const;
 
@@ -14,10 +14,12 @@ function failStoreOperations(sim: SimulationContext, writes: number, flushes: nu
   sim.expectFailure(victim, 'store');
   victim.failStore(writes, flushes);
   sim.schedule(drawFaultDuration(sim), () => {
-    if (victim.memoryName === memoryName) victim.failStore(0, 0);
+    // End the fault, unless the node has received another in-memory disk, which has another name, in the meantime.
+    if (victim.memoryName === memoryName) victim.failStore(/* writes */ 0, /* flushes */ 0);
   });
   return `the store of node ${victim.id} fails the next ${writes} writes and ${flushes} flushes`;
 }
 
-export const failedStoreWrite: Fault = (sim) => failStoreOperations(sim, sim.prng.pick(FAILED_WRITE_COUNTS), 0);
-export const failedFlush: Fault = (sim) => failStoreOperations(sim, 0, 1);
+export const failedStoreWrite: Fault = (sim) =>
+  failStoreOperations(sim, sim.prng.pick(FAILED_WRITE_COUNTS), /* flushes */ 0);
+export const failedFlush: Fault = (sim) => failStoreOperations(sim, /* writes */ 0, /* flushes */ 1);

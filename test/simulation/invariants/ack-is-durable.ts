@@ -4,11 +4,12 @@ import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader. `image` is
- * the simulator's model of a replica's disk, with entry `index` at `index - 1`. The Raft core's `termAt` returns 0 for
- * a compacted entry, so the image serves as a fallback.
+ * the simulator's model of a replica's disk: `image.log` has all written entries and `image.durable` the synced ones,
+ * each with entry `index` at `index - 1`.
  *
- * Source: Ongaro & Ousterhout 2014, figure 2; safety rule 2 in docs/design-safety.md. For such bugs see openraft commit
- *         `ee460f37` and the etcd-io/raft test async_storage_writes_append_aba_race.
+ * Source: Ongaro & Ousterhout 2014, figure 2; safety rule 2 (acknowledge only durable, matching entries) in
+ *         docs/design-safety.md. For such bugs see openraft commit `ee460f37` and the etcd-io/raft test
+ *         async_storage_writes_append_aba_race.
  */
 export class AckIsDurable implements Invariant {
   readonly #context: GroupContext;
@@ -18,6 +19,7 @@ export class AckIsDurable implements Invariant {
   }
 
   onSend(from: TrackedReplica, message: Message): void {
+    // A heartbeat reply also acknowledges an index. `granted` means that an append was accepted.
     if (message.type !== 'heartbeatReply' && !(message.type === 'appendReply' && message.granted)) return;
     if (message.index === 0) return;
     const durableEntry = from.image.durable[message.index - 1];
@@ -28,6 +30,7 @@ export class AckIsDurable implements Invariant {
     }
     const leader = this.#context.replicas.find(({ id, isRemoved }) => id === message.to && !isRemoved);
     if (leader?.raft?.role !== 'leader' || leader.raft.term !== message.term) return;
+    // termAt() is 0 for a compacted entry, which the image still has.
     const leaderTerm = leader.raft.termAt(message.index) || leader.image.log[message.index - 1]?.term;
     if (leaderTerm !== durableEntry.term)
       this.#context.fail(

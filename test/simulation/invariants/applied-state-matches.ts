@@ -2,8 +2,8 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Replicas with the same applied index have the same state: data, sessions, cached results and revision. This also
- * holds across restarts.
+ * Replicas with the same applied index have the same state: data, client sessions, the results kept for retries, and
+ * the revision counter. This also holds across restarts.
  *
  * Source: Schneider 1990, state machine replication; openraft `state_machine_safety`, dragonboat's "SMs in sync".
  */
@@ -15,8 +15,9 @@ export class AppliedStateMatches implements Invariant {
     this.#context = context;
   }
 
+  /** Called periodically, because the check is too expensive to run after every event. */
   deepCheck({ id, group, node: { storage }, raft }: TrackedReplica): void {
-    if (storage === null || raft?.installing) return; // the state is incomplete during an install
+    if (storage === null || raft?.installing) return; // the state is incomplete while a snapshot is installed
     const { applied, digest } = storage.digest(group);
     const expected = this.#states.get(applied);
     if (expected === undefined) this.#states.set(applied, { id, digest });

@@ -8,11 +8,8 @@ import type { TrackedReplica } from '../tracked-replica.js';
  */
 export class CommitsOwnTerm implements Invariant {
   readonly #context: GroupContext;
-  /**
-   * For each Raft core, its commit index at the last check and the term that it led then, or 0 if it was not the
-   * leader.
-   */
-  readonly #previous = new WeakMap<object, { term: number; commit: number }>();
+  /** For each Raft instance, as of the last check: its commit index, and its term if it was the leader, or else 0. */
+  readonly #previous = new WeakMap<object, { ledTerm: number; commit: number }>();
 
   constructor(context: GroupContext) {
     this.#context = context;
@@ -23,16 +20,16 @@ export class CommitsOwnTerm implements Invariant {
     const previous = this.#previous.get(raft);
     const { role, term, commit } = raft;
     if (previous === undefined) {
-      this.#previous.set(raft, { term: role === 'leader' ? term : 0, commit });
+      this.#previous.set(raft, { ledTerm: role === 'leader' ? term : 0, commit });
       return;
     }
     // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
-    if (role === 'leader' && previous.term === term && commit > previous.commit && raft.termAt(commit) !== term)
+    if (role === 'leader' && previous.ledTerm === term && commit > previous.commit && raft.termAt(commit) !== term)
       this.#context.fail(
         'CommitsOwnTerm',
         `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`,
       );
     previous.commit = commit;
-    previous.term = role === 'leader' ? term : 0;
+    previous.ledTerm = role === 'leader' ? term : 0;
   }
 }

@@ -9,16 +9,17 @@ const RECENT_CONFS_MAX = 8;
 /**
  * When an entry is first committed, it is durable on a quorum. No replica ever commits a different entry at its index.
  *
- * Durability is judged by each replica's `image`, the simulator's model of its disk. This invariant also builds the
- * group's committed log, which other invariants read.
+ * Durability is judged by each replica's `image`, the simulator's model of its disk, with entry `index` at `index - 1`.
+ * This invariant also builds the group's committed log (`context.committed`), which other invariants read.
  *
  * Source: Ongaro & Ousterhout 2014, §5.3 and §5.4; Ongaro 2014, §10.2.1 for durability; openraft `committed_on_quorum`,
  *         `committed_immutable`.
  */
 export class CommittedOnQuorum implements Invariant {
   readonly #context: GroupContext;
-  readonly #checkedIndex = new WeakMap<object, number>(); // the highest checked commit index, by Raft core
+  readonly #checkedIndex = new WeakMap<object, number>(); // the highest checked commit index, by Raft instance
 
+  /** The group's configurations, in the order in which this check saw them. */
   readonly #confs: Configuration[] = [];
 
   constructor(context: GroupContext) {
@@ -32,8 +33,8 @@ export class CommittedOnQuorum implements Invariant {
     if (raft.commit <= checked) return;
     while (checked < raft.commit) {
       const entry = replica.image.log[checked];
-      const term = raft.termAt(checked + 1); // 0 if compacted, and hence already written
-      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // not submitted to the WAL yet
+      const term = raft.termAt(checked + 1); // 0 if the entry was compacted
+      if (entry === undefined || (term !== 0 && entry.term !== term)) break; // not in the image yet, so check it later
       this.#check(replica, entry);
       checked++;
     }
@@ -63,8 +64,9 @@ export class CommittedOnQuorum implements Invariant {
   #checkNewlyCommitted(replica: TrackedReplica, entry: EntryHeader): void {
     const { replicas } = this.#context;
     const { index, term } = entry;
-    // A disk that was lost after its acknowledgement still counts. A leader needs the votes of a quorum of intact
-    // replicas, and one of those has the entry as long as only a minority of disks is lost.
+    // A disk that was lost after its acknowledgement still counts, with its former contents (`lostImage`). That is safe
+    // because only a minority of disks is ever lost. A leader needs the votes of a quorum of intact replicas, and one
+    // of those has the entry.
     const hasDurable = ({ image, lostImage }: TrackedReplica): boolean =>
       image.hasDurable(index, term) || lostImage?.hasDurable(index, term) === true;
     const holders = replicas.filter(hasDurable).map(({ id }) => id);

@@ -2,11 +2,12 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * Everything that the storage engine reports as durable has been synced, so it would survive a crash now. Compares the
- * synced log with `image`, the simulator's record of what was reported.
+ * Everything that the storage engine reports as durable has been synced, so it would survive a crash now. Periodically
+ * compares the log that is really synced (`durableLog`) with `image`, the simulator's record of what was reported as
+ * durable.
  *
- * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft commit
- *         437bcb8 and etcd#14370.
+ * Source: safety rule 3 (a durability notification names the exact entry that it covers) in docs/design-safety.md; for
+ *         such bugs see etcd-io/raft commit 437bcb8 and etcd#14370.
  */
 export class DurableAsReported implements Invariant {
   readonly #context: GroupContext;

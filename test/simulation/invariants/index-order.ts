@@ -24,6 +24,7 @@ export class IndexOrder implements Invariant {
     this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);
   }
 
+  /** Called periodically, because the check is too expensive to run after every event. */
   deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
     if (storage === null) return;
     const compacted = storage.log.compactedIndex(group);
@@ -36,8 +37,8 @@ export class IndexOrder implements Invariant {
   }
 
   /**
-   * Returns whether the group's log starts at the shard split that created it, and the parent group's log still has the
-   * split entry. Recovery can then rebuild the unflushed state by replaying that entry.
+   * Returns whether the group's log starts at the shard split that created the group (its `origin`), and the parent
+   * group's log still has the split entry. Recovery can then rebuild the unflushed state by replaying that entry.
    */
   #canReplaySplit(compacted: number, log: LogStore): boolean {
     const { origin } = this.#context;

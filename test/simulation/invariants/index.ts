@@ -29,8 +29,8 @@ import { StateMachineSafety } from './state-machine-safety.js';
 import { WipedNodeIsSilent } from './wiped-node-is-silent.js';
 
 /**
- * The invariants of each group, in checking order. CommittedOnQuorum records the committed entries, so it precedes
- * their users.
+ * The invariants of each Raft group, in checking order. CommittedOnQuorum records the committed entries, so it precedes
+ * the invariants that read them.
  */
 export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[] = [
   (context) => new RecoveredAsWritten(context),

@@ -19,6 +19,7 @@ export class LogMatching implements Invariant {
     this.#context = context;
   }
 
+  /** Called when a replica submits entries to its WAL. `headers` has each entry's index, term and checksum. */
   onSubmit({ id, image }: TrackedReplica, { headers }: WalSubmission): void {
     for (const { index, term, crc } of headers) {
       // `image` models the replica's disk, with entry `index` at `index - 1`. It already includes this submission.

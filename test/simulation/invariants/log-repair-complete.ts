@@ -19,6 +19,7 @@ export class LogRepairComplete implements Invariant {
   }
 
   onRecovered(replica: TrackedReplica, _: RecoveredLog | null): void {
+    // `node.repairing` is the simulator's own knowledge that it has damaged the log and that the repair has not ended.
     if (!replica.node.repairing) this.#requiredIndex.delete(replica);
     else if (!this.#requiredIndex.has(replica)) this.#requiredIndex.set(replica, this.#context.committed.length);
   }
@@ -26,6 +27,8 @@ export class LogRepairComplete implements Invariant {
   afterEvent(replica: TrackedReplica): void {
     const requiredIndex = this.#requiredIndex.get(replica);
     const { image, lostImage, id, node } = replica;
+    // The repair has ended once the node runs (`multiRaft` is set), has noticed any rollback, and no longer reports a
+    // repair.
     const { multiRaft, hasUndetectedRollback } = node;
     if (
       requiredIndex === undefined ||

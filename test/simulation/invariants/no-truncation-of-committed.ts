@@ -3,8 +3,9 @@ import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * A committed entry is never overwritten or truncated on a disk that has it. A write discards all entries after its
- * last one. `image` is the simulator's model of the disk.
+ * A committed entry is never overwritten or truncated on a disk that has it. Writing entries to the WAL (`onSubmit`)
+ * implicitly truncates the log after the last entry written. `image` is the simulator's model of the disk. `committed`
+ * has entry `index` at `index - 1`.
  *
  * Source: Ongaro & Ousterhout 2014, §5.4; for such bugs see RaftOS#26 and CCF#5674.
  */

@@ -18,6 +18,7 @@ export class OneVote implements Invariant {
     this.#context = context;
   }
 
+  /** Called when a replica submits a write to its WAL. `image` is the simulator's model of the replica's disk. */
   onSubmit(replica: TrackedReplica, { hardState }: WalSubmission): void {
     const durable = replica.image.durableHardState;
     if (hardState === null || hardState.term >= durable.term) return;
@@ -28,6 +29,7 @@ export class OneVote implements Invariant {
   }
 
   onSend(from: TrackedReplica, message: Message): void {
+    // These carry the term of a future election, which no replica has entered yet.
     if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
     const { term, vote } = from.image.durableHardState;
     if (term < message.term)
@@ -37,6 +39,7 @@ export class OneVote implements Invariant {
       );
     const grants = message.type === 'voteReply' && message.granted;
     if (!grants && message.type !== 'vote' && message.type !== 'append' && message.type !== 'heartbeat') return;
+    // A vote request, an append or a heartbeat implies that the sender voted for itself.
     const candidate = grants ? message.to : from.id;
     if (term === message.term && vote !== candidate)
       this.#context.fail(

@@ -4,8 +4,9 @@ import type { TrackedReplica } from '../tracked-replica.js';
 const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 
 /**
- * All queues stay within their limits: pending requests, data in flight to followers or the disk, results and
- * responses.
+ * All queues stay within their limits: pending requests, data in flight to followers or the disk, and storage output
+ * that JavaScript has not collected yet. That output is either "results" of applied commands, or "responses" to
+ * background reads. A frame is one message from a client.
  *
  * Source: docs/design-replication.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
  */
@@ -22,8 +23,8 @@ export class QueuesBounded implements Invariant {
     const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.progress;
     const measured = [
       ['proposals in flight', proposalsInFlight, limits.proposalFramesMax],
-      // The limit applies twice: to reads that wait for a read index, and to reads that wait for a revision or for a
-      // slow client.
+      // The gauge sums two queues that each have this limit: reads that wait for a read index, and reads that wait for
+      // the replica to catch up or for a slow client.
       ['reads waiting', readsWaiting, 2 * limits.readFramesMax],
       ['frames waiting for a leader', framesWaitingForLeader, limits.waitingFramesMax],
       ['forwards', forwardsPending, limits.forwardFramesMax],

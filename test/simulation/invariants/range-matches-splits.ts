@@ -4,7 +4,8 @@ import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
  * Each replica's key range is the one that follows from the committed shard splits. A split moves keys from one group
- * to exactly one other, so every key is served by exactly one group.
+ * to exactly one other, so every key is served by exactly one group. A range's `system` flag means that the group holds
+ * only cluster metadata.
  *
  * Source: native/core/src/store/shard/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
  */

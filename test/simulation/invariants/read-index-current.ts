@@ -19,7 +19,7 @@ export class ReadIndexCurrent implements Invariant {
   afterEvent({ id, raft }: TrackedReplica): void {
     if (raft === null || this.#instrumented.has(raft)) return;
     this.#instrumented.add(raft);
-    // keyed by `context`, the number that identifies a ReadIndex request
+    // The group's commit index at the time of each ReadIndex request, by request id (the request's `context`).
     const commitAtRequest = new Map<number, number>();
     const [originalReadIndex, originalReady] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
     raft.readIndex = (context) => {

@@ -16,7 +16,10 @@ export class RecoveredAsWritten implements Invariant {
   }
 
   onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {
+    // `recovered` is null if the disk has no state for the group. `termRuns` lists the first index of each term.
     const empty = { term: 0, vote: 0, commit: 0, lastIndex: 0, compactedIndex: 0, compactedTerm: 0 };
+    // `image`, the simulator's model of the disk, checks the recovered state and then adopts it. '' means that it
+    // matches.
     const error = replica.image.checkAndRestart(recovered ?? { ...empty, termRuns: new Float64Array(0) });
     if (error !== '') this.#context.fail('RecoveredAsWritten', `after a restart of replica ${replica.id}: ${error}`);
   }

@@ -16,10 +16,10 @@ interface BatchState {
 /**
  * A write that was rejected as "not applied" is never in any log, because its client relies on that outcome.
  *
- * Once there are several shards, the rule is weaker: the write may be in a log, but must not be applied. It can reach
- * the log of a shard that no longer has its key, have no effect there, and be rejected afterwards.
+ * After the first shard split, the rule is weaker: the write may be in a log, but must not be applied. It can reach the
+ * log of a shard that no longer has its key, have no effect there, and be rejected afterwards.
  *
- * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one of them.
+ * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one attempt.
  *
  * Source: docs/protocol.md, "Errors".
  */
@@ -36,6 +36,7 @@ export class RejectedNotApplied implements Invariant {
   onRequest(connection: object, frame: Uint8Array): void {
     if (frame[0] !== FRAME.write) return;
     const { session, sequence } = decodeBatchSummary(frameBody(frame));
+    // A batch without a session has no id by which it could be found in a log.
     if (session === 0) return;
     const { group, request } = readFrameHeader(frame);
     const id = `${group}/${batchId(session, sequence)}`;
@@ -76,6 +77,7 @@ export class RejectedNotApplied implements Invariant {
       this.#context.fail('RejectedNotApplied', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
   }
 
+  /** Called when a replica submits entries to its WAL. */
   onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {
     if (this.#hasShards) return;
     for (const sessionBatchId of batches) {

@@ -17,13 +17,16 @@ export class RemovalIsPermanent implements Invariant {
   }
 
   onReplicaCreated({ id, node }: TrackedReplica): void {
-    // an older copy of the data directory may bring back removed replicas
+    // A node whose data directory was replaced with an older copy, or whose log is being repaired, may bring back
+    // removed replicas.
     if (node.hasUndetectedRollback || node.repairing) return;
     if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
       this.#context.fail('RemovalIsPermanent', `replica ${id} was created again after its state was deleted`);
   }
 
   onSend(from: TrackedReplica, message: Message): void {
+    // `from` is the group's current replica on the sending node, so any other sender id is that of a removed
+    // predecessor.
     if (from.isRemoved || message.from !== from.id)
       this.#context.fail(
         'RemovalIsPermanent',

@@ -4,8 +4,8 @@ import { hex } from '../shard-range.js';
 import type { TrackedReplica } from '../tracked-replica.js';
 
 /**
- * A shard split creates the same child group on every node: at the same entry, with the same members and revisions.
- * Otherwise two disjoint quorums could each elect a leader.
+ * A shard split creates the same child group on every node: at the same log entry, with the same members and the same
+ * initial revision (write counter). Otherwise two disjoint quorums could each elect a leader.
  *
  * Source: ts/multiraft/shards/splits.ts.
  */

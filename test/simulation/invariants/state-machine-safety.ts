@@ -25,6 +25,7 @@ export class StateMachineSafety implements Invariant {
     this.#checkedIndex.set(applier, to);
     for (let index = from + 1; index <= to; index++) {
       const committed = this.#context.committed[index - 1];
+      // `image` is the simulator's model of the replica's disk.
       const entry = image.durable[index - 1];
       if (committed === undefined)
         this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);

@@ -5,8 +5,9 @@
 // Why:     an operation's effect on a key, and its observation of the key, happen at one instant during the call. The
 //          projection omits other keys and results that depend on several keys, which only removes constraints.
 //
-// Each shard numbers its own writes, so the revisions of different keys are unrelated. A read with `minRevision`
-// therefore has to reflect only those writes to its key that completed before the call and have at most that revision.
+// Each shard numbers its own writes, so these numbers (revisions) are unrelated between keys. A read with
+// `minRevision`, a lower bound on how new its result must be, therefore has to reflect only those writes to its key
+// that completed before the call and have at most that revision.
 import type { Change, History, Input, ObservedEntry, Operation, Output } from './history.js';
 import { keyOfChange, keysOf, outputOf } from './tasks.js';
 
@@ -21,6 +22,7 @@ export function historiesByKey(history: History): ReadonlyMap<string, History> {
   );
 }
 
+/** Lowers a read's `minRevision` to the newest write of the key that the read must reflect. */
 function withPerKeyMinRevision(operation: Operation, _: number, keyHistory: History): Operation {
   const { input, call } = operation;
   if (input.op !== 'get' || !input.minRevision) return operation;
@@ -83,7 +85,9 @@ function projectDeleteRange(
   key: string,
 ): Operation | null {
   if (limit !== undefined)
-    throw new Error('cannot check a deleteRange with a limit per key: its result does not show which keys it deleted');
+    throw new Error(
+      'cannot project a deleteRange with a limit onto keys: its result does not show which keys it deleted',
+    );
   if (key < first || (end !== '' && key >= end)) return null;
   const { outcome } = operation;
   return { ...operation, input: { op: 'delete', key }, outcome: typeof outcome === 'object' ? {} : outcome };
@@ -95,6 +99,7 @@ function projectTransaction(
   output: Output | null,
   key: string,
 ): Operation | null {
+  // `refused`: the store rejected the write, without effect. `failed`: the conditions (`when`) that did not hold.
   if (output?.refused === true) return null;
   if (output?.failed !== undefined) {
     const failure = output.failed.find(({ index }) => when[index]?.key === key);

@@ -1,5 +1,6 @@
 // The call and return events that the search (search.ts) has not linearized yet. A task is one operation to be ordered.
-// Its "return" is the position by which it must have taken effect; a write that may never take effect has none.
+// Its "return" is `effectiveBy`, the position in the history by which it must have taken effect. A write with unknown
+// outcome, which might never take effect, has no return.
 import type { Task } from './tasks.js';
 
 /**
@@ -58,7 +59,10 @@ export class EventList {
     return node > 0 ? (node - 2) / 2 : -1;
   }
 
-  /** Removes a task's events. The return is unlinked first, so that the call still points to a node in the list. */
+  /**
+   * Removes a task's events. The return is unlinked first, so that the removed call's `next` skips it; `callAfter`
+   * relies on that.
+   */
   remove(taskIndex: number): void {
     if (this.#hasReturn[taskIndex] === 1) this.#unlink(2 * taskIndex + 2);
     this.#unlink(2 * taskIndex + 1);

@@ -8,7 +8,11 @@ export interface Footprint {
   readonly writes: ReadonlySet<string>;
 }
 
-/** @param keys - The sorted keys that a range operation may cover. */
+/**
+ * Returns the footprint of a task, one operation of the search.
+ *
+ * @param keys - The sorted keys that a range operation may cover.
+ */
 export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly string[]): Footprint {
   const { input } = op;
   const reads = new Set<string>();
@@ -16,6 +20,7 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
   const range = rangeOf(input);
   if (range !== null) {
     const within = keysWithin(range, keys);
+    // A range deletion without a limit or a reported count does not depend on which keys exist.
     const isBlindWrite = input.op === 'deleteRange' && range.limit === undefined && output?.count === undefined;
     if (!isBlindWrite) for (const key of within) reads.add(key);
     if (input.op === 'deleteRange') for (const key of within) writes.add(key);
@@ -25,6 +30,7 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
   for (const change of changesOf(input)) {
     const key = keyOfChange(change);
     const readsKey = 'append' in change || 'increment' in change || output?.previous !== undefined;
+    // A read-only task with changes is a write that failed or was rejected, which may be due to the key's value.
     if (readsKey || isReadOnly) reads.add(key);
     writes.add(key);
   }
@@ -32,10 +38,10 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
 }
 
 /**
- * Classifies how an operation depends on the write directly before it:
+ * Classifies how the operation `next` depends on the write directly before it:
  *
  * - `independent`: they use different keys, so they commute.
- * - `overwritten`: it overwrites all of the write's keys without reading them, so the write has no visible effect.
+ * - `overwritten`: `next` overwrites all of the write's keys without reading them, so the write has no visible effect.
  * - `dependent`: any other case.
  */
 export function dependencyOn(write: Footprint, next: Footprint): 'independent' | 'overwritten' | 'dependent' {

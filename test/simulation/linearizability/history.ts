@@ -10,13 +10,17 @@
 //
 // The line order defines the event order; `t` is only informational. A call without a result has an unknown outcome.
 
-/** A transaction's condition. `revision: 0` requires the key to be absent. */
+/**
+ * A transaction's condition. A key's revision is the number that the store assigned to its last write. `revision: 0`
+ * requires the key to be absent.
+ */
 export type Condition = { readonly key: string } & (
   | { readonly revision: number }
   | { readonly value: string }
   | { readonly exists: boolean }
 );
 
+/** One write within a transaction. The field that names the kind of write holds the key. */
 export type Change =
   | { readonly put: string; readonly value: string }
   | { readonly append: string; readonly value: string }
@@ -38,8 +42,8 @@ interface ReadMode {
 }
 
 /**
- * A request, with string keys and values. `get` also stands for getEntry, has and getMany, and `transact` for
- * compareAndSwap.
+ * A request, with string keys and values. `get` also stands for the client's getEntry, has and getMany, and `transact`
+ * for compareAndSwap. A `snapshot` scan reads all shards at one instant. `when` lists a transaction's conditions.
  */
 export type Input =
   | ({ readonly op: 'get'; readonly keys: readonly string[] } & ReadMode)
@@ -52,8 +56,8 @@ export type Input =
   | { readonly op: 'transact'; readonly when: readonly Condition[]; readonly changes: readonly Change[] };
 
 /**
- * An entry as a client observed it. Unobserved fields are absent: `has` reveals none, and a plain `get` only the value.
- * The revision is the number that the store assigned to the entry's last write.
+ * A key's entry (value and revision) as a client observed it. Unobserved fields are absent: the client's `has` reveals
+ * no field, and its plain `get` only the value.
  */
 export interface ObservedEntry {
   readonly key?: string | undefined;
@@ -110,6 +114,7 @@ export interface Operation {
 
 export type History = readonly Operation[];
 
+/** One line of the file. `ret` ends an operation with a result, and `info` ends it with an error. */
 type Event =
   | { readonly ev: 'call'; readonly op: number; readonly t: number; readonly client: number; readonly in: Input }
   | { readonly ev: 'ret'; readonly op: number; readonly t: number; readonly out: Output }

@@ -36,15 +36,18 @@ export {
 export { describe } from './report.js';
 
 export interface CheckOptions {
-  /** The maximum number of model evaluations over all partitions. Exceeding it gives an `unfinished` verdict. */
+  /**
+   * The maximum number of steps over all partitions. A step tests one operation against the model. Exceeding the limit
+   * gives an `unfinished` verdict.
+   */
   readonly stepsMax?: number;
   /**
    * Whether a stale read must be at least as new as every revision that its client observed earlier. Default: false.
    */
   readonly sessions?: boolean;
   /**
-   * Whether revisions increase across all keys (`global`, the default) or only per key (`per-key`). The latter skips
-   * the revision checks and stale reads; use shards.ts for a complete check.
+   * Whether revisions increase across all keys (`global`, the default) or only per key (`per-key`). `per-key` skips
+   * step 1, and so leaves stale reads unchecked; use shards.ts for a complete check.
    */
   readonly revisions?: 'global' | 'per-key';
 }
@@ -59,7 +62,10 @@ export interface Failure {
   readonly operation: Operation | null;
   /** The operations that help to understand the violation, in call order. */
   readonly related: readonly Operation[];
-  /** A longest legal linearization of the start of the partition. Empty if the revision checks found the violation. */
+  /**
+   * The longest legal order of operations that the search found before it got stuck. Empty if the revision checks found
+   * the violation.
+   */
   readonly prefix: readonly Operation[];
   readonly steps: number;
 }
@@ -110,7 +116,7 @@ export function explain(verdict: Verdict): string {
 }
 
 function revisionFailure({ violation, operation }: RevisionViolation, history: History): Failure {
-  const related = relatedOperations(operation, history, []);
+  const related = relatedOperations(operation, history, /* candidates */ []);
   return { ok: false, kind: 'illegal', violation, operation, related, prefix: [], steps: 0 };
 }
 
@@ -128,8 +134,8 @@ function unfinishedFailure(partition: Partition, result: SearchResult, steps: nu
 
 /**
  * Builds the report for an illegal partition. The constraints from unknown.ts stop the search early, often far from the
- * cause of the violation. To get a better explanation, this repeats the search without that analysis. If that takes too
- * long, it repeats the search with the analysis, but without its ordering constraints.
+ * cause of the violation. For a better explanation, the search is repeated on the original tasks. If that takes too
+ * long, it is repeated on the tasks that unknown.ts kept, but without their ordering constraints.
  */
 function explainIllegal(
   partition: Partition,
@@ -152,7 +158,7 @@ function explainIllegal(
     const retryModel = new Model(
       retryPartition.keys,
       retryPartition.tasks,
-      (_, value) => value,
+      /* canonicalize */ (_, value) => value,
       model.hasGlobalRevisions,
     );
     const retryResult = search(retryModel, retryPartition, EXPLAIN_STEPS_MAX);
@@ -170,6 +176,7 @@ function searchFailure(
   history: History,
   steps: number,
 ): Failure {
+  // `blocked` is the operation that had to come next but could not, and `candidates` are all that were eligible.
   const { blocked, prefix, candidates } = result;
   if (blocked === null) throw new Error('the search reported an illegal partition without a blocked operation');
   const { input } = blocked;

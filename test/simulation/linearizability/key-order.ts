@@ -3,8 +3,8 @@
 import { keysWrittenBy, observationsOf, type Task } from './tasks.js';
 
 /**
- * Adds constraints to `Task.predecessors`. The writes to a key are ordered by revision, and an operation that observed
- * an entry comes after the entry's write and before the next one.
+ * Adds constraints to `Task.predecessors`. The writes to a key are ordered by revision (`knownRevision`, 0 if unknown).
+ * An operation that observed a key at some revision comes after that revision's write and before the key's next write.
  */
 export function orderByKey(tasks: readonly Task[]): void {
   const writers = new Map<string, Task[]>();

@@ -24,7 +24,10 @@ export interface ModelEntry {
   readonly bytes: number;
   /** Zero stands for a revision that no client observed. */
   readonly revision: number;
-  /** An id for the value, if a client observed it and it is unique: the key can have had it only once. Otherwise -1. */
+  /**
+   * An id for the value if it is a "unique value": one that a client observed, and that the key can have had only once.
+   * Otherwise -1.
+   */
   readonly uniqueValueId: number;
 }
 
@@ -32,7 +35,7 @@ export interface ModelEntry {
 export interface State {
   /** One element for each key of the partition, in key order. */
   readonly entries: readonly (ModelEntry | null)[];
-  /** The highest revision so far, among those that clients know. */
+  /** The highest revision so far, not counting the revisions that no client observed. */
   readonly lastRevision: number;
 }
 
@@ -82,7 +85,7 @@ export class Model {
       if (op.input.op !== 'transact') continue;
       for (const condition of op.input.when) {
         if ('revision' in condition)
-          this.#addObservedRevision(isKnownWrite, condition.key, condition.revision, undefined);
+          this.#addObservedRevision(isKnownWrite, condition.key, condition.revision, /* value */ undefined);
       }
     }
   }
@@ -107,6 +110,7 @@ export class Model {
     return `${this.#indexOf(key)}/${value}`;
   }
 
+  /** Returns the value's id, or the next free id if it has none yet. */
   #uniqueValueIdOf(key: string, value: string): number {
     return this.#uniqueValueIds.get(this.#uniqueValueKey(key, value)) ?? this.#uniqueValueIds.size;
   }
@@ -133,7 +137,10 @@ export class Model {
     return text;
   }
 
-  /** Returns whether a read-only task could have produced its result in this state. */
+  /**
+   * Returns whether a read-only task (a read, a failed transaction or a refused write) could have produced its result
+   * in this state. Throughout this class, a null `output` means that the outcome is unknown.
+   */
   isConsistentRead(state: State, { op, output }: Task): boolean {
     const { input } = op;
     if (output === null) return true;
@@ -146,10 +153,11 @@ export class Model {
   }
 
   /**
-   * Returns the possible states after a write. Returns none if its result contradicts the state, or if its outcome is
-   * unknown and it would change nothing, in which case it can be left out.
+   * Returns the possible states after a write. Returns none if the write's result contradicts the state. Also returns
+   * none for a write with unknown outcome that would change nothing, because such a write can be left out.
    *
-   * @param nextKnownRevision - This revision and all higher ones belong to later writes.
+   * @param nextKnownRevision - An exclusive upper bound for this write's revision: the revision of the next write whose
+   *   revision is known.
    */
   nextStates(state: State, task: Task, nextKnownRevision: number): State[] {
     const overlay = this.#overlayOf(state, task.op.input, task.output);
@@ -164,7 +172,7 @@ export class Model {
       if (revision > state.lastRevision && revision < nextKnownRevision)
         states.push(this.#applyOverlay(state, overlay, revision, revision));
     }
-    const withUnobservedRevision = this.#applyOverlay(state, overlay, 0, state.lastRevision);
+    const withUnobservedRevision = this.#applyOverlay(state, overlay, /* revision */ 0, state.lastRevision);
     if (task.output !== null || !haveSameEntries(state, withUnobservedRevision)) states.push(withUnobservedRevision);
     return states;
   }
@@ -210,7 +218,10 @@ export class Model {
     return this.#keyIndexes.get(key) ?? -1;
   }
 
-  /** Returns the changes that a write makes, or null if its result contradicts the state. */
+  /**
+   * Returns the changes that a write makes, or null if its result contradicts the state. A write with unknown outcome
+   * that the store would not apply makes no changes.
+   */
   #overlayOf(state: State, input: Input, output: Output | null): Overlay | null {
     if (input.op === 'deleteRange') return this.#deletedRange(state, input, output);
     if (input.op === 'put' || input.op === 'delete') {
@@ -291,7 +302,10 @@ export class Model {
     });
   }
 
-  /** The size limits of appends and range deletions are not modelled, so their rejection is always accepted. */
+  /**
+   * Returns whether the store may have refused this write because of the stored data. The size limits of appends and
+   * range deletions are not modelled, so those may always be refused.
+   */
   #mayReject(state: State, input: Input): boolean {
     if (input.op === 'deleteRange') return true;
     if (input.op === 'transact' && input.when.some((item) => !conditionHolds(this.entryAt(state, item.key), item)))

@@ -4,7 +4,8 @@
 // Why:     linearizability is local (Herlihy and Wing 1990, theorem 1). This holds for any division of the state into
 //          objects, as long as each operation uses one object. A partition is such an object: a set of keys that
 //          multi-key operations connect.
-// Assumes: a range operation uses all keys of the history within its range. Any other key is absent throughout.
+// Assumes: a range operation uses every key in its range that appears anywhere in the history. Keys that never appear
+//          are absent from the store throughout.
 // Tested:  linearizability-random.test.ts, against an exhaustive search over all keys at once.
 import { allKeys, keysOf, keysWithin, observationsOf, rangeOf, type Task } from './tasks.js';
 
@@ -23,6 +24,8 @@ export function partitionTasks(tasks: readonly Task[]): Partition[] {
   const keySets = new UnionFind(keys);
   const keysByTask = tasks.map((task) => keysTouchedBy(task, keys));
   for (const taskKeys of keysByTask) for (const key of taskKeys) keySets.union(taskKeys[0] ?? key, key);
+  // Keyed by `of <root key>`, or by 'none' for the tasks without keys. The prefix avoids a clash with a key named
+  // "none".
   const partitions = new Map<string, { keys: string[]; tasks: Task[] }>();
   const partitionFor = (root: string): { keys: string[]; tasks: Task[] } => {
     const partition = partitions.get(root) ?? { keys: [], tasks: [] };

@@ -19,6 +19,7 @@ export function methodNameOf(op: Operation): string {
 /** Describes a call, for example `get of k by client 3 at 12.3–14.1`. */
 export function describeCall(op: Operation): string {
   const stale = (op.input.op === 'get' || op.input.op === 'scan') && op.input.stale === true ? 'stale ' : '';
+  // Use timestamps if they were recorded, and otherwise positions in the history. An unknown outcome has no return.
   const [from, to] = [op.calledAt ?? op.call, op.returnedAt ?? op.return];
   const until = op.return === Number.POSITIVE_INFINITY ? '' : String(to);
   return `${stale}${methodNameOf(op)} of ${describeArguments(op.input)} by client ${op.client} at ${from}–${until}`;
@@ -86,7 +87,8 @@ export function describeObserved(observed: ObservedEntry | null): string {
 }
 
 /**
- * Describes an entry of the model. A leading NUL or revision 0 is a placeholder for something that no client observed.
+ * Describes a key's entry in the checker's model of the store (model.ts). The model represents a value that no client
+ * observed by NUL characters, and an unobserved revision (write number) by 0.
  */
 export function describeModelEntry(entry: ModelEntry | null): string {
   if (entry === null) return 'no entry';
@@ -110,8 +112,8 @@ function involvedKeys(op: Operation): Set<string> {
 
 /**
  * Returns `op` and the operations that help to understand its violation, in call order and at most `RELATED_MAX`.
- * Prefers the writes that it observed, then `candidates` (the operations that the search could have ordered next), then
- * concurrent operations, then the latest earlier ones on its keys.
+ * Prefers the writes that `op` observed, then `candidates` (the operations that the search could have ordered next),
+ * then concurrent operations, then the latest earlier ones on the same keys.
  */
 export function relatedOperations(op: Operation, history: History, candidates: readonly Operation[]): Operation[] {
   const keys = involvedKeys(op);
@@ -128,6 +130,7 @@ export function relatedOperations(op: Operation, history: History, candidates: r
     if (revisions.has(outputOf(other)?.revision ?? 0)) return true;
     return changesOf(other.input).some((change) => {
       if (!('value' in change) || !keys.has(keyOfChange(change))) return false;
+      // `endsWith` recognizes the append that produced the value.
       return [...values].some((value) => value === change.value || value.endsWith(change.value));
     });
   };

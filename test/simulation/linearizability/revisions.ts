@@ -1,16 +1,18 @@
-// Checks, without a search, what revisions prove about the order of writes and the states that reads observed.
+// Checks, without the linearizability search (search.ts), what revisions prove about the order of writes and the states
+// that reads observed.
 //
 // A revision is a command's position in the single log that all replicas apply, so writes take effect in revision order
-// regardless of their keys. For all completed operations it follows that:
+// regardless of their keys. An entry is a key's value with the revision of its last write. For all completed operations
+// it follows that:
 //
 // - No two writes have the same revision. A write's revision exceeds every revision that was returned before its call.
 // - An entry with revision r has the value that write r produced, and that write was called before the entry was
 //   observed.
-// - A read observes all its keys at one log prefix. The prefix includes `minRevision` and, unless the read is stale,
-//   every revision that was returned before its call.
+// - A read observes all its keys at one log prefix. The prefix includes the `minRevision` that the read requested.
+//   Unless the read allowed stale data, it also includes every revision that was returned before the read's call.
 //
-// The search cannot check stale reads, and checks the other rules only within a partition. Operations with an unknown
-// revision weaken these checks, but never cause a false violation.
+// The search cannot check stale reads, and checks the other rules only among keys that some operation connects.
+// Operations with an unknown revision (`knownRevision` is 0) weaken these checks, but never cause a false violation.
 import type { History, ObservedEntry, Operation } from './history.js';
 import { describe, describeObserved } from './report.js';
 import { isRead, isStale, keysWithin, observationsOf, outputOf, type Task, tasksOf } from './tasks.js';
@@ -48,7 +50,7 @@ const NO_FLOOR: RevisionFloor = { revision: 0, source: null };
 /**
  * Returns the first violation, or null if there is none.
  *
- * @param tasks - All tasks of the history, including those that the search may drop.
+ * @param tasks - The operations that the search would order (tasks.ts), including those that it may drop as irrelevant.
  * @param keys - All keys of the history, sorted.
  */
 export function checkRevisions(
@@ -64,6 +66,7 @@ class RevisionCheck {
   readonly #history: History;
   readonly #tasks: readonly Task[];
   readonly #keys: readonly string[];
+  /** The writes to each key. */
   readonly #timelines: Timelines;
   readonly #checksClientOrder: boolean;
   /**
@@ -186,8 +189,9 @@ class RevisionCheck {
   /**
    * Returns an error if no single log prefix explains all of the operation's observations, and null otherwise.
    *
-   * Each observation narrows the interval `[from, to]` of possible prefixes. `reason` explains the current `from`, and
-   * `overwrite` the current `to`. Observations that fit several intervals are checked at the end.
+   * Each observation narrows the interval `[from, to]` of possible prefixes. For the error message, `reason` describes
+   * what set `from`, and `overwrite` is the write that set `to`. Observations that fit several intervals are checked at
+   * the end.
    */
   #checkPointInTime(op: Operation): string | null {
     let { from, to, reason } = this.#allowedInterval(op);
@@ -287,8 +291,8 @@ function maxRevisionOf(op: Operation): number {
 }
 
 /**
- * Returns the intervals in which a key can match the observation, or null if a write of unknown revision may explain
- * it.
+ * Returns the intervals in which a key can match the observation. Returns null if a write of unknown revision may have
+ * produced the observation, which then proves nothing.
  */
 function intervalsOf(timeline: Timeline, observed: ObservedEntry | null, reader: Operation): RevisionInterval[] | null {
   const intervalFrom = (from: number): RevisionInterval => {
@@ -301,5 +305,6 @@ function intervalsOf(timeline: Timeline, observed: ObservedEntry | null, reader:
     .filter(({ task }) => task.op.call <= reader.return && task.op !== reader);
   if (candidates.some((write) => write.revision === 0)) return null;
   const intervals = candidates.map((write) => intervalFrom(write.revision)).sort((a, b) => a.from - b.from);
+  // A key is also absent before its first write.
   return observed === null ? [intervalFrom(0), ...intervals] : intervals;
 }

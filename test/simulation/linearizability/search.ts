@@ -2,20 +2,23 @@
 //
 // The algorithm is that of Wing and Gong (1993) with Lowe's memoization (2017), as in Porcupine. Any operation that was
 // called before the first remaining return may come next. The search "takes" one that the model accepts, by appending
-// it to the order. It then continues, and backtracks at a dead end. It never enters a configuration twice.
+// it to the order. It then continues, and backtracks at a dead end. It never enters a configuration (a model state with
+// a set of taken operations) twice.
 //
 // Terms:
 //
 // - A partition is a set of keys with their operations, and a task is one of these operations.
 // - A revision is the number that the store assigns to a write.
-// - A task is "required" if it is known to have taken effect.
+// - A task is "required" if it is known to have taken effect. Its `effectiveBy`, which serves as its return, is then
+//   finite.
 // - An "unknown write" is one with unknown outcome. It is "unused" while no operation after it depends on it.
+// - The "window" is the first remaining return and the remaining calls before it.
 //
 // These rules prune the search:
 //
-// - A configuration is memoized by its state and its window: the first remaining return and the remaining calls before
-//   it. The window determines the set of operations taken, since all other earlier calls were taken and no later call
-//   can be. A configuration is also skipped if it differs from a visited one only in having taken more unknown writes.
+// - A configuration is memoized by its state and its window. The window determines the set of operations taken, since
+//   all other earlier calls were taken and no later call can be. A configuration is also skipped if it differs from a
+//   visited one only in having taken more unknown writes.
 // - A read-only operation that matches the state is taken immediately, without alternatives. It changes nothing, so a
 //   legal order in which it comes later stays legal when it is moved here.
 // - If revisions increase across all keys, writes with a known revision are taken in revision order.
@@ -174,7 +177,8 @@ class Search {
 
   /**
    * Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. The candidate
-   * is "movable" if it is an unknown write whose position no revision fixes; it then becomes unused itself.
+   * is "movable" if it is an unknown write that received no known revision, so that nothing fixes its position. A
+   * movable candidate joins the unused writes.
    */
   #unusedWritesAfter(frame: Frame, taskIndex: number, state: State): readonly number[] | null {
     const { output, knownRevision } = this.#task(taskIndex);
@@ -184,7 +188,8 @@ class Search {
       const dependency = this.#dependencyOn(write, taskIndex);
       if (dependency === 'overwritten' || (dependency === 'independent' && !isMovable)) return null;
       if (dependency !== 'independent') continue;
-      if (taskIndex < write && !this.#isRequired(taskIndex) && !this.#isRequired(write)) return null; // the opposite order is tried instead
+      // independent optional writes commute, so only ascending task order is tried
+      if (taskIndex < write && !this.#isRequired(taskIndex) && !this.#isRequired(write)) return null;
       stillUnused.push(write);
     }
     if (!isMovable) return stillUnused;
@@ -196,7 +201,7 @@ class Search {
   /**
    * Enters a state, and takes all read-only operations that match it. Returns true if all required tasks are now taken.
    *
-   * @param pendingWrites - The unknown writes on which no operation depends yet.
+   * @param unusedBefore - The unused writes before those operations are taken.
    */
   #enter(state: State, pendingWrites: readonly number[]): boolean {
     const forced: number[] = [];
@@ -213,13 +218,17 @@ class Search {
     const unusedWrites = pendingWrites.filter(
       (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
+    // Prune if a read has ended the run of unknown writes without depending on all of them.
     const isRedundant = forced.length > 0 && unusedWrites.length > 0;
     const candidates = !isRedundant && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
     this.#frames.push({ state, forced, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
     return false;
   }
 
-  /** Records the configuration. Returns false if it, or one with more unknown writes remaining, was already visited. */
+  /**
+   * Records the configuration. Returns false if the same configuration, or one with more unknown writes remaining, was
+   * already visited.
+   */
   #markVisited(window: readonly number[], unusedWrites: readonly number[], state: State): boolean {
     const required = window.filter((taskIndex) => this.#isRequired(taskIndex));
     const optional = new Set(window.filter((taskIndex) => !this.#isRequired(taskIndex)));
@@ -366,6 +375,10 @@ class Search {
     if (this.#isRequired(taskIndex)) this.#requiredTaken--;
   }
 
+  /**
+   * Returns the lowest known revision that is not taken yet, as an upper bound for this task's revision. Infinity if
+   * there is none, or if it is the task's own.
+   */
   #nextKnownRevision(taskIndex: number): number {
     const next = this.#byRevision[this.#nextRevisionRank];
     return next === undefined || next === taskIndex ? Number.POSITIVE_INFINITY : this.#revisionOf(next);

@@ -2,9 +2,9 @@
 // numbers (revisions) are unrelated between keys.
 //
 // First, each key is checked separately, including its revisions (by-key.ts). Then the checker searches for one order
-// of the operations on all keys. In that order, transactions, multi-key reads, snapshot scans and backups are atomic,
-// and each key's revisions increase. Other scans and range deletions proceed shard by shard, so they count as one
-// operation per key.
+// of the operations on all keys. In that order, transactions, multi-key reads and scans with the `snapshot` option
+// (which also model backups) are atomic, and each key's revisions increase. Other scans and range deletions proceed
+// shard by shard, so they count as one operation per key.
 import { historiesByKey, projectOntoKey } from './by-key.js';
 import type { History, Input } from './history.js';
 import { checkHistory, type Verdict } from './index.js';

@@ -11,16 +11,23 @@ export interface Task {
   readonly output: Output | null;
   /** Whether the operation changed nothing: a read, a failed transaction or a rejected write. */
   readonly isReadOnly: boolean;
-  /** The write's revision, or 0 if it is not known. unknown.ts infers it for some writes with unknown outcome. */
+  /**
+   * The write's revision (the number that the store assigned to it), or 0 if that is not known. unknown.ts infers it
+   * for some writes with unknown outcome.
+   */
   knownRevision: number;
-  /** The position in the event order by which the operation took effect. Infinity if it may never have. */
+  /**
+   * The position in the history's sequence of calls and returns by which the operation took effect. Infinity if the
+   * operation might never have taken effect.
+   */
   effectiveBy: number;
   /** The tasks that must precede this one, as inferred from observed values and revisions. */
   readonly predecessors: Set<Task>;
-  /** The observed values that their keys can have had only once. */
+  /** The values that this task observed and that were written only once to their key. unknown.ts fills this in. */
   readonly uniqueValuesSeen: { readonly key: string; readonly value: string }[];
 }
 
+/** The keys in `[first, end)`. An empty `end` means unbounded. */
 export interface KeyRange {
   readonly first: string;
   readonly end: string;
@@ -32,6 +39,7 @@ export function isRead(input: Input): boolean {
   return input.op === 'get' || input.op === 'scan';
 }
 
+/** Returns whether the request is a read that is allowed to return outdated data. */
 export function isStale(input: Input): boolean {
   return (input.op === 'get' || input.op === 'scan') && input.stale === true;
 }
@@ -47,6 +55,7 @@ export function tasksOf(history: History): Task[] {
     const output = outputOf(op);
     if (isStale(op.input) || op.outcome === 'not-applied') continue;
     if (output === null && isRead(op.input)) continue;
+    // `failed` lists a transaction's conditions that did not hold. `refused` means that the store rejected the write.
     const isReadOnly = output !== null && (isRead(op.input) || output.failed !== undefined || output.refused === true);
     const knownRevision = isReadOnly ? 0 : (output?.revision ?? 0);
     const effectiveBy = output === null ? Number.POSITIVE_INFINITY : op.return;
@@ -90,7 +99,8 @@ export function keysWrittenBy(input: Input): ReadonlySet<string> {
 }
 
 /**
- * Returns whether `revision` belongs to a known write to `key`. Revision 0, which means an absent key, counts as known.
+ * Returns whether `revision` belongs to a known write to `key`. Also returns true for 0, which in a transaction's
+ * condition stands for an absent key.
  */
 export type IsKnownWrite = (key: string, revision: number) => boolean;
 

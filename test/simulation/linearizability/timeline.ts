@@ -6,8 +6,7 @@ import { changesOf, keyOfChange, keysWithin, type Task } from './tasks.js';
 /** The effect of a write on one key, if the write is applied. */
 interface Effect {
   /**
-   * Whether the key has an entry afterwards. `either` is for a range deletion with a limit, which may not reach the
-   * key.
+   * Whether the key exists afterwards. `either` is for a range deletion with a limit, which may stop before the key.
    */
   readonly result: 'an entry' | 'no entry' | 'either';
   /** The resulting value, or null if it depends on the previous value. */
@@ -18,6 +17,7 @@ interface Effect {
 
 /** A write to one key. */
 export interface KeyWrite extends Effect {
+  /** The operation that made the write. */
   readonly task: Task;
   /** Zero if the revision is not known. */
   readonly revision: number;
@@ -44,7 +44,10 @@ export class Timeline {
     this.#withRevision.sort((a, b) => a.revision - b.revision);
   }
 
-  /** Returns all writes that can have produced the observed entry, regardless of its revision. */
+  /**
+   * Returns all writes that can have produced the observed entry, regardless of its revision. A null `observed` means
+   * that the key was absent.
+   */
   possibleWriters(observed: ObservedEntry | null): readonly KeyWrite[] {
     if (observed === null) return this.#deletions;
     const { value } = observed;
@@ -61,7 +64,9 @@ export class Timeline {
     return write?.revision === revision ? write : undefined;
   }
 
-  /** Returns the first write after `revision` that certainly changed the key. */
+  /**
+   * Returns the first write after `revision` that certainly changed the key, skipping those whose result is `either`.
+   */
   nextCertainWrite(revision: number): KeyWrite | undefined {
     let index = this.#lowerBound(revision + 1);
     while (this.#withRevision[index]?.result === 'either') index++;
@@ -120,7 +125,8 @@ function effectsOf(task: Task, keys: readonly string[]): Map<string, Effect> {
 }
 
 /**
- * Combines an operation's changes to one key. The resulting value ends with `suffix`, and equals it if `exact` is true.
+ * Combines an operation's changes to one key. `knownValue` tracks what is known of the resulting value: it ends with
+ * `suffix`, it equals `suffix` if `exact` is true, and it is an integer if `isNumber` is true.
  */
 function effectOf(changes: readonly Change[], op: Operation): Effect {
   let knownValue = { exact: false, suffix: '', isNumber: false };
@@ -144,6 +150,7 @@ function effectOf(changes: readonly Change[], op: Operation): Effect {
     canProduce(value) {
       if (exact ? value !== suffix : !value.endsWith(suffix)) return false;
       if (isNumber && !/^-?[0-9]+$/.test(value)) return false;
+      // An increment reports the new `value`, and an append the new `length`.
       if (output?.value !== undefined && value !== String(output.value)) return false;
       return output?.length === undefined || Buffer.byteLength(value) === output.length;
     },

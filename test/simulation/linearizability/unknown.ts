@@ -1,22 +1,24 @@
-// Analyzes writes with unknown outcome before the search: constrains those that were observed, and drops irrelevant
-// ones.
+// Analyzes writes with unknown outcome before the linearizability search (search.ts): constrains those that were
+// observed, and drops irrelevant ones. A task is one operation to be ordered, and a revision is the number that the
+// store assigns to a write.
 //
 // Each unknown write doubles the search space for the rest of the history, unless more is known about it. The analysis
-// uses tokens: the values of a key's puts and appends, where these can be recognized in any value that is read.
+// uses tokens. A token is the value argument of a put or an append, provided that it can be recognized in any value
+// that is later read from the key:
 //
 // - If a key has no appends, each value is one token.
-// - If it has appends, all tokens must end with the same character and contain it nowhere else ('c3-17;'). A value then
-//   splits into tokens in only one way.
+// - If it has appends, all tokens must end with the same character and contain it nowhere else, like the ';' in
+//   'c3-17;'. A value then splits into tokens in only one way.
 // - A key with increments has no tokens.
 //
 // Claim:   neither the inferred constraints nor dropping a write changes the verdict.
 // Why:     Constraints: if a result contains a token with a single writer, that write took effect before the result's
-//          operation returned. An entry's revision is that of the write of its last token. The tokens of a value
-//          were written in the order in which they appear.
-//          Dropping: take a legal order that includes the write, and the stretch from it to the key's next put or
-//          delete. Any operation in that stretch that reads the key finds the token. If all reads of the key reveal
-//          or name its value (`hasOpaqueRead` is false) and none has the token, the stretch contains no read. The
-//          order is then also legal without the write.
+//          operation returned. An entry's revision is that of the write of its last token. The tokens of a value were
+//          written in the order in which they appear.
+//          Dropping: take a legal order that includes the write, and the stretch from the write to the key's next put
+//          or delete. Any read of the key in that stretch would find the token. A write is dropped only if every read
+//          of the key reveals or names its value (`hasOpaqueRead` is false) and none contains the token. The stretch
+//          then has no read, so the order is also legal without the write.
 // Assumes: an unknown write may be omitted from an order. An operation that depends on a key without revealing its
 //          value (a deleteRange with a limit, an `exists` condition) sets `hasOpaqueRead`.
 // Tested:  linearizability-random.test.ts, against a search that does not use this analysis.
@@ -59,7 +61,8 @@ export interface UnknownWriteAnalysis {
 }
 
 /**
- * Analyzes the tokens, and updates each task's `effectiveBy`, `knownRevision`, `predecessors` and `uniqueValuesSeen`.
+ * Analyzes the tokens, and updates these fields of each task: `effectiveBy` (the event position by which it took
+ * effect), `knownRevision`, `predecessors` and `uniqueValuesSeen`.
  */
 export function analyzeUnknownWrites(tasks: readonly Task[], keys: readonly string[]): UnknownWriteAnalysis {
   const facts = collectFacts(tasks, keys);
@@ -138,6 +141,7 @@ function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonl
   const { input } = op;
   for (const { key, observed } of observationsOf(op)) if (observed !== null && observed.value === undefined) yield key;
   if (input.op === 'append' && output?.length !== undefined) yield input.key;
+  // `more` reveals that further keys exist in the range, but not which ones.
   if (input.op === 'scan' && output?.more === true) yield* keysWithin(input, keys);
   if (input.op === 'deleteRange' && (output !== null || input.limit !== undefined)) yield* keysWithin(input, keys);
   if (output?.refused === true) yield* changesOf(input).map(keyOfChange);
@@ -167,8 +171,11 @@ function tokensOf(keyFacts: KeyFacts, value: string): string[] | null {
 }
 
 /**
- * Records an observed value, from its last token to its first. Stops at a token with a single writer that was observed
- * earlier, because the tokens before such a token never change.
+ * Records an observed value, from its last token to its first. Stops at a token that has a single writer and was
+ * already observed no later than this. The tokens before such a token never change, so that observation has recorded
+ * them.
+ *
+ * @param revision - The revision of the observed value, or 0 if it is not known.
  */
 function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value: string, revision: number): void {
   const tokens = keyFacts === undefined ? null : tokensOf(keyFacts, value);
@@ -196,10 +203,14 @@ function isUniqueValue(keyFacts: KeyFacts | undefined, value: string): boolean {
   return last !== undefined && (keyFacts?.writers.get(last) ?? null) !== null;
 }
 
-/** Records a value that a condition names, since the condition may have matched it. */
+/**
+ * Records the value that a transaction's condition names. If the transaction was applied, it observed that value.
+ * Otherwise it only may have.
+ */
 function recordCondition(keyFacts: KeyFacts | undefined, observer: Task, condition: Condition): void {
   if (keyFacts === undefined || !('value' in condition)) return;
-  if (observer.output !== null && !observer.isReadOnly) recordObservation(keyFacts, observer, condition.value, 0);
+  if (observer.output !== null && !observer.isReadOnly)
+    recordObservation(keyFacts, observer, condition.value, /* revision */ 0);
   else {
     for (const token of tokensOf(keyFacts, condition.value) ?? []) {
       if (!keyFacts.firstObservedAt.has(token)) keyFacts.firstObservedAt.set(token, Number.POSITIVE_INFINITY);

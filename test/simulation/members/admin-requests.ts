@@ -7,7 +7,10 @@ import type { SimulatedNode } from '../node.js';
 
 const TIMEOUT_MS = 2_000;
 
-/** Sends a membership request to the meta group's leader. Calls `done` once, with null after a timeout. */
+/**
+ * Sends a membership request to the leader of the meta group, the Raft group with the cluster's metadata, which
+ * `cluster.leader()` returns (0 if there is none). Calls `done` once, with null after a timeout.
+ */
 export function sendMembershipRequest(
   sim: SimulationContext,
   request: MembersRequest,
@@ -43,11 +46,12 @@ export function sendFrame(
     },
     reply: (response: Uint8Array): void => {
       // Ignore responses from a stopping process. They race with the closing of its storage, which is not
-      // deterministic.
+      // deterministic. `kvNode` is the node's process, and is cleared as soon as a stop begins.
       const isStopping = target?.kvNode == null;
       if (response[0] !== FRAME.leader && !isStopping) finish(response); // a `leader` frame only announces the leader
     },
   };
+  // Runs the handler in the node's simulated event loop, as an I/O callback.
   target?.clock?.poll(() => target.kvNode?.service.handle(frame, connection));
   sim.schedule(timeoutMs, () => finish(null));
 }

@@ -25,7 +25,9 @@ export class JoiningNodes {
     return this.#pending.size;
   }
 
-  /** Adds a node with an empty disk on this machine. It joins when it starts. */
+  /**
+   * Adds a node with an empty disk on the given machine (a numbered set of addresses). The node joins when it starts.
+   */
   add(machineId: number): SimulatedNode {
     const node: SimulatedNode = this.#sim.cluster.addJoiningNode(
       (joinRequest) => this.#join(node, joinRequest),
@@ -35,8 +37,8 @@ export class JoiningNodes {
   }
 
   /**
-   * Resolves when the node has started or has sent its join request. The caller must not wait for more, because the
-   * response arrives only after virtual time has advanced.
+   * Resolves when `startup` does, or when a node sends its join request. Awaiting `startup` alone could hang: the join
+   * response needs virtual time to advance, which it does not while the caller waits.
    */
   untilStartedOrJoining(startup: Promise<void>): Promise<void> {
     const joinRequested = new Promise<void>((resolve) => {
@@ -72,6 +74,7 @@ export class JoiningNodes {
     const sim = this.#sim;
     sendMembershipRequest(sim, { type: 'join', ...joinRequest }, (response) => {
       if (!this.#pending.has(node)) return;
+      // Retrying cannot help: the cluster has recorded another data directory for this node.
       if (response?.kind === 'error' && response.error.code === 'ERAFT_IDENTITY_MISMATCH') {
         this.cancelJoin(node, response.error);
         return;
@@ -80,6 +83,7 @@ export class JoiningNodes {
         sim.schedule(RETRY_MS, () => this.#requestUntilJoined(node, joinRequest, onJoined));
         return;
       }
+      // A task completes before virtual time advances, which keeps the rest of the startup deterministic.
       sim.enqueueTask(async () => {
         if (!this.#pending.delete(node)) return;
         onJoined(toJoinResult(response.members, joinRequest));

@@ -48,7 +48,10 @@ export class MembershipChanger {
     this.#isStopped = true;
   }
 
-  /** Whether a membership change may be in progress. */
+  /**
+   * Whether a membership change may be in progress. Without a leader (`leader()` is 0), an earlier change may still be
+   * uncommitted.
+   */
   get isChanging(): boolean {
     const { meanIntervalMs, sim } = this.#deps;
     return meanIntervalMs > 0 && (this.#inFlight > 0 || sim.cluster.leader() === 0);
@@ -71,6 +74,7 @@ export class MembershipChanger {
 
   #performRandomAction(conf: GroupConf): void {
     const { prng } = this.#deps;
+    // A joining node has id 0 until it is added.
     const removedNodes = this.#deps.sim.cluster.nodes.filter(({ id }) => id !== 0 && isRemoved(conf, id));
     if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDecommission(prng.pick(removedNodes));
     else if (this.#findFreeMachine() !== 0 && prng.chance(0.4)) this.addNode();
@@ -114,6 +118,7 @@ export class MembershipChanger {
    */
   #drawRequest(conf: GroupConf): MembersRequest | null {
     const { prng, sim, initialMachines } = this.#deps;
+    // A node is intact unless a fault has wiped, corrupted or rolled back its disk.
     const { intactNodes } = sim.faultBudget;
     const ids = [...conf.members.keys()];
     const isIntact = (id: number): boolean => intactNodes.some((node) => node.id === id);

@@ -35,8 +35,9 @@ export class NodeReplacer {
   }
 
   /**
-   * Whether all wiped nodes have been dealt with. A wiped node may stay a member only if it had a replica of a shard
-   * that has permanently lost its quorum, and has no replica of any other shard.
+   * Whether all wiped nodes are decommissioned and, where possible, removed from the membership. A lost node may remain
+   * a member only if it cannot be removed, because it is a voter of a shard that has permanently lost its quorum. Even
+   * then, all other shards must have moved off it.
    */
   get isDone(): boolean {
     const { sim } = this.#deps;
@@ -53,6 +54,7 @@ export class NodeReplacer {
 
   #poll(): void {
     const { sim, decommission, trace, prng } = this.#deps;
+    // A node whose startup is in progress (`startup` is not null) is left for a later poll.
     const wipedNode = sim.nodes.find((node) => node.wiped && node.startup === null);
     if (wipedNode !== undefined) {
       trace(`node ${wipedNode.id} is decommissioned because its disk was wiped`);
@@ -62,12 +64,13 @@ export class NodeReplacer {
     const conf = committedConf(sim);
     if (conf === null || this.#isRequestPending || this.isDone) return;
     const lost = this.#lostMembersOf(conf);
-    // The leader rejects joins while a member has never connected (its `directoryId` is null), so that member must be removed
-    // first.
+    // The leader rejects joins while a member has never connected, that is, has never reported the id of its data
+    // directory. Such a member must be removed first.
     const neverConnected = lost.find((id) => conf.members.get(id)?.directoryId === null);
     if (neverConnected !== undefined) this.#send({ type: 'remove', id: neverConnected });
     if (neverConnected !== undefined || this.#membershipChanger.joiningNodes.pendingCount > 0) return;
     const { initialMachines } = this.#deps;
+    // Restore the initial number of nodes first. `addNode` returns false if no machine is free.
     if (conf.members.size - lost.length < initialMachines.length && this.#membershipChanger.addNode()) return;
     const id = prng.pick(lost);
     const [learner] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
@@ -81,6 +84,7 @@ export class NodeReplacer {
     const done = (result: string): void => {
       this.#isRequestPending = false;
       trace(`${JSON.stringify(request)}: ${result}`);
+      // A successful response has the kind 'members'.
       if (result === 'members') sim.report({ event: 'membership-changed', what: request.type });
     };
     sendMembershipRequest(

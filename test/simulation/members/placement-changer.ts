@@ -32,7 +32,10 @@ export interface PlacementChangerDeps {
 
 export class PlacementChanger {
   readonly #deps: PlacementChangerDeps;
-  /** The shard map from the most recent response. */
+  /**
+   * The shard layout (each shard's range and nodes) from the most recent response. The API calls it a `Configuration`,
+   * and numbers its versions.
+   */
   #shardMap: Configuration = { number: 0, shards: [] };
   #inFlight = 0;
   #isStopped = false;
@@ -41,13 +44,14 @@ export class PlacementChanger {
     this.#deps = deps;
   }
 
-  /** Starts sending requests, with an empty shard map. */
+  /** Starts sending requests, with an empty layout. */
   start(): void {
     this.#isStopped = false;
     this.#shardMap = { number: 0, shards: [] };
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
+    // A null threshold is disabled.
     if ((splitLimits.size ?? splitLimits.load) !== null) this.#sendSplitLimits();
   }
 
@@ -82,7 +86,7 @@ export class PlacementChanger {
 
   /**
    * Draws a request. `move` and `lead` pin a shard's nodes or leader, `release` unpins them, and `shards` fetches the
-   * shard map.
+   * layout.
    */
   #drawRequest(): PlacementRequest {
     const { prng, splitKeys } = this.#deps;
@@ -100,6 +104,7 @@ export class PlacementChanger {
     return prng.pick(generators)();
   }
 
+  /** Picks up to three members of the cluster, or any nodes if there is no leader that knows the members. */
   #pickNodes(): number[] {
     const { prng, sim } = this.#deps;
     const leader = sim.cluster.leader();
