@@ -61,11 +61,11 @@ export async function measureCompaction(
 ): Promise<CompactionResult> {
   const load = { ...LOAD, seconds: plan.seconds };
   const clusters: EraftCluster[] = [];
-  const start = async (name: CompactionMode): Promise<EraftCluster> => {
+  const start = async (mode: CompactionMode): Promise<EraftCluster> => {
     const cluster = await EraftCluster.start(workspace, {
       nodes: 3,
-      name,
-      flags: ['--max-log-bytes', MAX_LOG_BYTES_BY_MODE[name]],
+      name: mode,
+      flags: ['--max-log-bytes', MAX_LOG_BYTES_BY_MODE[mode]],
     });
     clusters.push(cluster);
     await cluster.killNode((await cluster.leaderId()) === 3 ? 2 : 3);
@@ -75,11 +75,11 @@ export async function measureCompaction(
     const never = await start('never');
     const always = await start('always');
     const monitor = new LeaderMonitor(join(workspace.dir, 'always', `node-${await always.leaderId()}`));
-    const systems: Measurable<LoadMetrics>[] = [
+    const measurables: Measurable<LoadMetrics>[] = [
       { name: 'never', measure: () => runEraftLoad(workspace, never, load) },
       { name: 'always', measure: () => monitor.runDuring(always, () => runEraftLoad(workspace, always, load)) },
     ];
-    const measured = await measureInterleaved(systems, plan.rounds, (name, round, { opsPerSecond }) =>
+    const measured = await measureInterleaved(measurables, plan.rounds, (name, round, { opsPerSecond }) =>
       logProgress(`compaction ${name}, round ${round}: ${Math.round(opsPerSecond)} puts/s`),
     );
     if (measured.never === undefined || measured.always === undefined)

@@ -61,13 +61,13 @@ export async function main(argv: readonly string[]): Promise<number> {
 
 async function bench(options: EmbeddedOptions, context: BenchContext): Promise<number> {
   const { workspace, logProgress, report } = context;
-  const rows = buildScenarios(selectNames(WORKLOADS, options.only), options.values, options.inFlight);
+  const scenarios = buildScenarios(selectNames(WORKLOADS, options.only), options.values, options.inFlight);
   const { systems } = options;
   const includesOtherStores = systems.some((name) => !name.startsWith('eraft'));
   const packagesDir = includesOtherStores ? await installPackages(workspace, logProgress) : '';
   const versions = { ...report.versions, ...(includesOtherStores ? packageVersions() : {}) };
   const measured: EmbeddedRow[] = [];
-  for (const scenario of rows) measured.push(await measureRow(scenario, systems, packagesDir, options, context));
+  for (const scenario of scenarios) measured.push(await measureRow(scenario, systems, packagesDir, options, context));
   const settings = systems.map((name) => `  ${name}: ${SETTINGS[name]}\n`).join('');
   const versionLabels = Object.entries(versions).map(([name, version]) => `${name} ${version}`);
   process.stdout.write(

@@ -26,10 +26,10 @@ export function buildEmbeddedRow(
 ): EmbeddedRow {
   const names = SYSTEMS.filter((name) => measured[name] !== undefined);
   const perSecond = (name: SystemName): number => measured[name]?.median.opsPerSecond ?? Number.NaN;
-  const ours = measured.eraft?.median.opsPerSecond;
+  const eraftPerSecond = measured.eraft?.median.opsPerSecond;
   const ratios = names
     .filter((name) => name !== 'eraft')
-    .map((name) => [name, ratio(ours, perSecond(name))] as const)
+    .map((name) => [name, ratio(eraftPerSecond, perSecond(name))] as const)
     .filter(([, value]) => value !== undefined);
   const [best] = names.filter(isOtherStore).sort((a, b) => perSecond(b) - perSecond(a));
   return {
@@ -37,7 +37,7 @@ export function buildEmbeddedRow(
     systems: Object.fromEntries(names.map((name) => [name, measured[name]?.median])),
     ratios: Object.fromEntries(ratios),
     best,
-    ratioToBest: best === undefined ? undefined : ratio(ours, perSecond(best)),
+    ratioToBest: best === undefined ? undefined : ratio(eraftPerSecond, perSecond(best)),
     rounds: Object.fromEntries(names.map((name) => [name, measured[name]?.rounds ?? []])),
   };
 }

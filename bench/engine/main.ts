@@ -29,7 +29,7 @@ const NODE_SCRIPT = fileURLToPath(new URL('./node.js', import.meta.url));
 /** The two cases: many proposals in flight, and one at a time. */
 const LOADS = { many: { inFlight: 4_096, sampleEvery: 17 }, one: { inFlight: 1, sampleEvery: 1 } } as const;
 const CASES = ['many', 'one'] as const;
-const BYTES = 16;
+const PROPOSAL_BYTES = 16;
 const COLUMNS = ['opsPerSecond', 'p50Ms', 'p99Ms', 'cpuMicrosPerOp'] as const;
 
 type EngineMetrics = Record<(typeof COLUMNS)[number], number>;
@@ -44,8 +44,8 @@ async function bench({ rounds, seconds, only, json }: CommonOptions, context: Be
   const programs = { eraft: [process.execPath, NODE_SCRIPT], dragonboat: [await buildDragonboat(context)] };
   const dragonboat = /dragonboat\/v4 (\S+)/.exec(readFileSync(join(GO_SOURCES, 'go.mod'), 'utf8'))?.[1];
   const rows = [];
-  for (const row of selectNames(CASES, only)) {
-    const load = { ...LOADS[row], bytes: BYTES, warmupSeconds: 5, seconds };
+  for (const caseName of selectNames(CASES, only)) {
+    const load = { ...LOADS[caseName], bytes: PROPOSAL_BYTES, warmupSeconds: 5, seconds };
     const measurables = Object.entries(programs).map(([name, program]) => ({
       name,
       measure: () => measure(workspace, program, load),
@@ -69,7 +69,7 @@ async function bench({ rounds, seconds, only, json }: CommonOptions, context: Be
   process.stdout.write(
     `\neraft ${report.versions.eraft} vs dragonboat ${dragonboat} (pebble)\n${renderMachine(report.machine)}\n` +
       renderTable(['in flight', 'system', 'proposals/s', 'p50 ms', 'p99 ms', 'CPU µs/op'], lines) +
-      `\nmedians of ${rounds} rounds of ${seconds} s; proposals of ${BYTES} B; CPU time is summed over all three processes\n`,
+      `\nmedians of ${rounds} rounds of ${seconds} s; proposals of ${PROPOSAL_BYTES} B; CPU time is summed over all three processes\n`,
   );
   writeJson(json, { ...report, versions: { ...report.versions, dragonboat }, rounds, seconds, rows });
   return 0;

@@ -84,13 +84,13 @@ export class EtcdTool {
     scenario: Scenario,
     operations: number,
   ): Promise<{ readonly seconds: number; readonly metrics: LoadMetrics }> {
-    const total = Math.max(scenario.inFlight, Math.round(operations));
+    const operationCount = Math.max(scenario.inFlight, Math.round(operations));
     const serverCpu = CpuMeter.of(this.#cluster.pids);
-    const args = [...toolArguments(scenario), `--total=${total}`];
+    const args = [...toolArguments(scenario), `--total=${operationCount}`];
     const result = await this.#run(scenario.inFlight, scenario.connections, args).finally(() => serverCpu.stop());
     const { opsPerSecond, seconds, p50Ms, p99Ms } = parseToolOutput(result.stdout);
     const cpuMicros = serverCpu.microsBetween(result.startedMs, result.endedMs) + result.cpuMicros;
-    return { seconds, metrics: { opsPerSecond, p50Ms, p99Ms, cpuMicrosPerOp: cpuMicros / total } };
+    return { seconds, metrics: { opsPerSecond, p50Ms, p99Ms, cpuMicrosPerOp: cpuMicros / operationCount } };
   }
 
   async #run(clients: number, connections: number, args: readonly string[]) {

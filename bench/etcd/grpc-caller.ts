@@ -92,16 +92,16 @@ class EtcdConnection {
 async function run(plan: BenchPlan): Promise<void> {
   const [endpoint = ''] = plan.endpoints;
   const connections = Array.from({ length: plan.connections }, () => new EtcdConnection(endpoint));
-  const stores = connections as unknown as KeyValue[];
-  if (plan.fill) await prefillKeys(plan, stores, () => undefined);
-  const load = new LoadGenerator(plan, stores, new Recorder());
+  const clients = connections as unknown as KeyValue[];
+  if (plan.fill) await prefillKeys(plan, clients, () => undefined);
+  const load = new LoadGenerator(plan, clients, new Recorder());
   const running = load.run();
   await delay(plan.warmupSeconds * 1_000);
   const recorder = new Recorder();
   load.setRecorder(recorder);
-  const interval = startInterval();
+  const endInterval = startInterval();
   await delay(plan.seconds * 1_000);
-  const result = buildResult(plan, recorder, interval(), 0);
+  const result = buildResult(plan, recorder, endInterval(), 0);
   load.stop();
   await running;
   for (const connection of connections) connection.close();

@@ -63,7 +63,7 @@ function parseInFlight(text: string): number[] {
 
 async function bench(options: EtcdOptions, context: BenchContext): Promise<number> {
   const { workspace, logProgress, report } = context;
-  const rows = buildScenarios(selectNames(WORKLOADS, options.only), options.inFlight);
+  const scenarios = buildScenarios(selectNames(WORKLOADS, options.only), options.inFlight);
   const programs = await findEtcd(options.etcd, workspace, logProgress);
   const versions: Readonly<Record<string, string>> = { ...report.versions, etcd: programs.version };
   const systems = [
@@ -73,7 +73,7 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
   ];
   const idle = await measureIdle(systems);
   const measured: EtcdRow[] = [];
-  for (const scenario of rows) measured.push(await measureRow(scenario, systems, options, context));
+  for (const scenario of scenarios) measured.push(await measureRow(scenario, systems, options, context));
   const loadGenerator =
     programs.loadTool === undefined
       ? 'gRPC calls over node:http2 (random keys; slower than the etcd benchmark tool)'

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client/client.js';
 import { runIfMain } from '../lib/command.js';
-import { ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, TARGET_KEY } from './keys.js';
+import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX } from './keys.js';
 
 /** One iteration of an attack. Errors are expected, because the server may reject the requests. */
 type Attack = (client: Client, endpoint: string) => Promise<unknown>;
@@ -24,7 +24,7 @@ const ATTACKS: Readonly<Record<(typeof ATTACK_KINDS)[number], Attack>> = {
     }
   },
   downloads: (_, endpoint) => stallDownload(endpoint),
-  appends: (client) => runConcurrently(CONCURRENT_APPENDS, () => client.append(TARGET_KEY, 'x')),
+  appends: (client) => runConcurrently(CONCURRENT_APPENDS, () => client.append(APPEND_KEY, 'x')),
 };
 
 function runConcurrently(count: number, call: () => Promise<unknown>): Promise<unknown> {

@@ -6,7 +6,7 @@ export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends']
 /** The key with a 1 MiB value, which the `reads` attack reads. */
 export const LARGE_KEY = 'large';
 /** The key that the `appends` attack extends. */
-export const TARGET_KEY = 'target';
+export const APPEND_KEY = 'target';
 /** The prefix of the keys that the `ranges` attack deletes. */
 export const RANGE_PREFIX = 'range-';
 /** The prefix of the keys that the well-behaved client reads. */

@@ -14,7 +14,7 @@ import {
 } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
-import { ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX, TARGET_KEY } from './keys.js';
+import { APPEND_KEY, ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX } from './keys.js';
 
 const ATTACKER_SCRIPT = fileURLToPath(new URL('./attacker.js', import.meta.url));
 const MIB = 1024 * 1024;
@@ -22,7 +22,7 @@ const VALUE_BYTES = 100;
 /** The number of closed-loop callers of the well-behaved client. */
 const CALLERS = 8;
 /** The initial size of the value that the `appends` attack extends. */
-const TARGET_BYTES = 900_000;
+const APPENDED_VALUE_BYTES = 900_000;
 const RANGE_KEYS = 20_000;
 
 /** The memory limit per node that docs/operations.md promises under load. */
@@ -67,7 +67,7 @@ async function fill(client: Client): Promise<void> {
   ];
   await Promise.all(keys.map((key) => client.put(key, value)));
   await client.put(LARGE_KEY, new Uint8Array(MIB));
-  await client.put(TARGET_KEY, new Uint8Array(TARGET_BYTES));
+  await client.put(APPEND_KEY, new Uint8Array(APPENDED_VALUE_BYTES));
 }
 
 /** Runs small gets in a closed loop for `seconds`. */

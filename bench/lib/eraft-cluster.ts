@@ -7,10 +7,10 @@ import { SERVING_MARKER } from '../../ts/cli/cluster/supervised-node.js';
 import type { ManagedProcess } from './processes.js';
 import type { Workspace } from './workspace.js';
 
-const MAIN = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
+const CLI_SCRIPT = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 
 /** The program and leading arguments that run the `eraft` CLI. */
-export const ERAFT_COMMAND = [process.execPath, [MAIN]] as const;
+export const ERAFT_COMMAND = [process.execPath, [CLI_SCRIPT]] as const;
 
 export interface EraftClusterOptions {
   readonly nodes: number;

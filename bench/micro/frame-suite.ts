@@ -18,7 +18,7 @@ import { batchOf, encodeIncrements, encodePuts, putBatches, sampleKeys, VALUE } 
 import { GROUP, StorageDriver } from './storage-driver.js';
 import type { BenchCase, Suite } from './suite.js';
 
-const COUNT = 128;
+const COMMANDS_PER_BATCH = 128;
 const PEER_FRAME_BYTES_MAX = 16 * 1024 * 1024;
 const RESPONSE_BYTES = 1024 * 1024;
 
@@ -35,8 +35,8 @@ const ENVELOPE = { from: 1, to: 2, term: 3 } as const;
 
 /** Decodes received bytes into Raft messages. This excludes the records of an append, which Rust code inspects. */
 function peerCases(): BenchCase[] {
-  const leader = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900, round: 50 };
-  const append: Message = { type: 'append', ...leader, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
+  const leaderFields = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900, round: 50 };
+  const append: Message = { type: 'append', ...leaderFields, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
   const hint = { hintIndex: 0, hintTerm: 0 };
   const reply: Message = {
     type: 'appendReply',
@@ -72,35 +72,45 @@ function peerCase(name: string, outgoing: OutgoingMessage): BenchCase {
 }
 
 function requestCases(): BenchCase[] {
-  const write = encodePuts(new CommandBuffer(), sampleKeys(COUNT), VALUE);
+  const write = encodePuts(new CommandBuffer(), sampleKeys(COMMANDS_PER_BATCH), VALUE);
   const keys = new ReadKeyBuffer();
-  for (const key of sampleKeys(COUNT)) keys.add(key);
+  for (const key of sampleKeys(COMMANDS_PER_BATCH)) keys.add(key);
   const read = keys.encodeFrame(CONSISTENCY.linearizable, 0, 0);
   stampRequest(read, FRAME.read, 1, 5_000);
   const callWrite = (): number => readFrameHeader(write).request + decodeBatchSummary(frameBody(write)).headerCount;
   const callRead = (): number => readFrameHeader(read).request + decodeReadSummary(frameBody(read)).keyCount;
   return [
-    { name: `node: write request of ${COUNT} puts`, unit: 'frame', unitsPerCall: 1, call: callWrite },
-    { name: `node: read request of ${COUNT} keys`, unit: 'frame', unitsPerCall: 1, call: callRead },
+    { name: `node: write request of ${COMMANDS_PER_BATCH} puts`, unit: 'frame', unitsPerCall: 1, call: callWrite },
+    { name: `node: read request of ${COMMANDS_PER_BATCH} keys`, unit: 'frame', unitsPerCall: 1, call: callRead },
   ];
 }
 
 /** Decodes real responses, which the state machine produces during setup. */
 async function responseCases(driver: StorageDriver): Promise<BenchCase[]> {
-  await driver.write(putBatches(COUNT));
+  await driver.write(putBatches(COMMANDS_PER_BATCH));
   const putResults = extractResultBatch(driver.takeResults());
-  await driver.write([batchOf(encodeIncrements(Array.from({ length: COUNT }, (_, i) => `count ${i}`)))]);
+  await driver.write([batchOf(encodeIncrements(Array.from({ length: COMMANDS_PER_BATCH }, (_, i) => `count ${i}`)))]);
   const incrementResults = extractResultBatch(driver.takeResults());
   const getResults = readAll(driver);
   return [
-    { name: `client: response to ${COUNT} puts`, unit: 'frame', unitsPerCall: 1, call: () => readResults(putResults) },
     {
-      name: `client: response to ${COUNT} increments`,
+      name: `client: response to ${COMMANDS_PER_BATCH} puts`,
+      unit: 'frame',
+      unitsPerCall: 1,
+      call: () => readResults(putResults),
+    },
+    {
+      name: `client: response to ${COMMANDS_PER_BATCH} increments`,
       unit: 'frame',
       unitsPerCall: 1,
       call: () => readResults(incrementResults),
     },
-    { name: `client: response to ${COUNT} gets`, unit: 'frame', unitsPerCall: 1, call: () => readValues(getResults) },
+    {
+      name: `client: response to ${COMMANDS_PER_BATCH} gets`,
+      unit: 'frame',
+      unitsPerCall: 1,
+      call: () => readValues(getResults),
+    },
   ];
 }
 
@@ -114,7 +124,7 @@ function extractResultBatch(results: Uint8Array): Uint8Array {
 /** Reads the sample keys from the store's memory, and returns the encoded response body. */
 function readAll(driver: StorageDriver): Uint8Array {
   const keys = new ReadKeyBuffer();
-  for (const key of sampleKeys(COUNT)) keys.add(key);
+  for (const key of sampleKeys(COMMANDS_PER_BATCH)) keys.add(key);
   const body = frameBody(keys.encodeFrame(CONSISTENCY.stale, 0, 0));
   const request = new Uint8Array(BATCH_HEADER_BYTES + Math.ceil(body.length / 8) * 8);
   new DataView(request.buffer).setUint32(0, body.length, true);

@@ -33,9 +33,9 @@ const SUITES: readonly Suite[] = [
   getSuite,
   placementSuite,
 ];
-const LOG = 'log';
-const NAMES: readonly string[] = [...SUITES.map(({ name }) => name), LOG];
-const QUICK = { rounds: 1, seconds: 0.2 };
+const LOG_SUITE_NAME = 'log';
+const SUITE_NAMES: readonly string[] = [...SUITES.map(({ name }) => name), LOG_SUITE_NAME];
+const QUICK_PLAN = { rounds: 1, seconds: 0.2 };
 
 interface MicroOptions extends CommonOptions {
   readonly quick?: boolean;
@@ -57,11 +57,11 @@ async function measureSuite(suite: Suite, plan: Plan, { workspace }: BenchContex
   mkdirSync(dir);
   const { cases, close } = await suite.open(dir);
   try {
-    const systems = cases.map((benchCase) => ({
+    const measurables = cases.map((benchCase) => ({
       name: benchCase.name,
       measure: () => measureCase(benchCase, plan.seconds),
     }));
-    const measured = await measureInterleaved<CaseMetrics>(systems, plan.rounds);
+    const measured = await measureInterleaved<CaseMetrics>(measurables, plan.rounds);
     return cases.flatMap(({ name, unit }) => {
       const metrics = measured[name]?.median;
       return metrics === undefined ? [] : [{ suite: suite.name, caseName: name, unit, ...metrics }];
@@ -127,19 +127,19 @@ function renderLog(rows: readonly LogRow[]): string {
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const command = benchCommand('micro', 'measure individual components of the read and write paths', NAMES, {
+  const command = benchCommand('micro', 'measure individual components of the read and write paths', SUITE_NAMES, {
     rounds: 3,
     seconds: 1,
   }).option('--quick', 'run one short round as a smoke test; the numbers are not meaningful');
   return runBench<MicroOptions>(command, argv, async (options, context) => {
-    const selected = selectNames(NAMES, options.only);
-    const plan: Plan = options.quick === true ? QUICK : options;
+    const selected = selectNames(SUITE_NAMES, options.only);
+    const plan: Plan = options.quick === true ? QUICK_PLAN : options;
     const caseRows: CaseRow[] = [];
     for (const suite of SUITES.filter(({ name }) => selected.includes(name))) {
       context.logProgress(`${suite.name}: measuring`);
       caseRows.push(...(await measureSuite(suite, plan, context)));
     }
-    const logRows = selected.includes(LOG) ? await measureLog(plan, context) : [];
+    const logRows = selected.includes(LOG_SUITE_NAME) ? await measureLog(plan, context) : [];
     const tables = [caseRows.length > 0 ? renderCases(caseRows) : '', logRows.length > 0 ? renderLog(logRows) : ''];
     process.stdout.write(tables.filter((text) => text !== '').join('\n'));
     writeJson(options.json, { ...context.report, rows: [...caseRows, ...logRows] });

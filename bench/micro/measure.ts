@@ -8,19 +8,19 @@ export async function measureCase(benchCase: BenchCase, seconds: number): Promis
   const halfSeconds = seconds / 2;
   if ('sample' in benchCase) return toCaseMetrics(benchCase, await benchCase.sample(seconds), undefined);
   const rate = await measureRate(benchCase, halfSeconds);
-  const values =
+  const samplesNanos =
     'call' in benchCase
       ? sampleCalls(benchCase.call, halfSeconds)
       : await sampleAwaited(benchCase.asyncCall, halfSeconds);
-  return toCaseMetrics(benchCase, values, rate);
+  return toCaseMetrics(benchCase, samplesNanos, rate);
 }
 
 function toCaseMetrics(
   { unitsPerCall }: BenchCase,
-  values: readonly number[],
+  samplesNanos: readonly number[],
   rate: { readonly hertz: number; readonly marginPercent: number } | undefined,
 ): CaseMetrics {
-  const { mean, p50, p99 } = distributionOf(values);
+  const { mean, p50, p99 } = distributionOf(samplesNanos);
   return {
     perSecond: rate === undefined ? undefined : rate.hertz * unitsPerCall,
     marginPercent: rate?.marginPercent,

@@ -111,8 +111,8 @@ function followerStep(raft: RaftNode): () => number {
     const entry = { index: index + 1, term: 1, bytes: ENTRY_BYTES };
     const logTerm = index === 0 ? 0 : 1;
     const position = { index, logTerm, entries: [entry], last: index + 1 };
-    const leader = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0, round: 0 };
-    raft.step({ type: 'append', ...leader, ...position });
+    const leaderFields = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0, round: 0 };
+    raft.step({ type: 'append', ...leaderFields, ...position });
     const sent = drainReady(raft).length;
     index += 1;
     if (index % COMPACT_EVERY === 0) raft.onCompacted(index - 1);

@@ -36,15 +36,15 @@ export function distributionOf(values: readonly number[]): Distribution {
 /** Calls `call` repeatedly for `seconds`, and returns the mean nanoseconds per call of each run. */
 export function sampleCalls(call: () => unknown, seconds: number): number[] {
   const callsPerRun = calibrateRunLength(call);
-  const values: number[] = [];
+  const samplesNanos: number[] = [];
   const end = nowNanos() + seconds * 1e9;
-  for (let before = nowNanos(); before < end && values.length < SAMPLES_MAX; ) {
+  for (let before = nowNanos(); before < end && samplesNanos.length < SAMPLES_MAX; ) {
     for (let i = 0; i < callsPerRun; i++) call();
     const after = nowNanos();
-    values.push((after - before) / callsPerRun);
+    samplesNanos.push((after - before) / callsPerRun);
     before = after;
   }
-  return values;
+  return samplesNanos;
 }
 
 /** Returns the number of calls that take about `RUN_NANOS`. */
@@ -60,13 +60,13 @@ function calibrateRunLength(call: () => unknown): number {
 
 /** Awaits `call` repeatedly for `seconds`, and returns the nanoseconds of each call. */
 export async function sampleAwaited(call: () => Promise<unknown>, seconds: number): Promise<number[]> {
-  const values: number[] = [];
+  const samplesNanos: number[] = [];
   const end = nowNanos() + seconds * 1e9;
-  for (let before = nowNanos(); before < end && values.length < SAMPLES_MAX; ) {
+  for (let before = nowNanos(); before < end && samplesNanos.length < SAMPLES_MAX; ) {
     await call();
     const after = nowNanos();
-    values.push(after - before);
+    samplesNanos.push(after - before);
     before = after;
   }
-  return values;
+  return samplesNanos;
 }

@@ -53,12 +53,12 @@ export const verificationSuite: Suite = {
     const driver = await openWithGroup(dir);
     const { log } = driver.storage;
     const scratch = new CommandBuffer();
-    const works = BATCH_SIZES.map((count): BenchCase => {
+    const batchCases = BATCH_SIZES.map((count): BenchCase => {
       const batch = batchOf(encodePuts(scratch, sampleKeys(count), VALUE));
       const call = (): number => log.verifyBatch(batch, 0, batch.length);
       return { name: `batch of ${count} puts`, unit: 'command', unitsPerCall: count, call };
     });
-    return { cases: [...works, ...recordCases(driver)], close: () => driver.close() };
+    return { cases: [...batchCases, ...recordCases(driver)], close: () => driver.close() };
   },
 };
 
@@ -99,25 +99,26 @@ export const applySuite: Suite = {
  * Times each `apply` from the call to its completion. The records are made durable beforehand, outside the timed
  * section.
  */
-async function sampleApply(driver: StorageDriver, count: number, seconds: number): Promise<number[]> {
-  const preparedRecords = Math.min(PREPARED_RECORDS_MAX, Math.ceil(PREPARED_PUTS / count));
-  const values: number[] = [];
+async function sampleApply(driver: StorageDriver, putsPerRecord: number, seconds: number): Promise<number[]> {
+  const preparedRecords = Math.min(PREPARED_RECORDS_MAX, Math.ceil(PREPARED_PUTS / putsPerRecord));
+  const samplesNanos: number[] = [];
   let spentNanos = 0;
   while (spentNanos < seconds * 1e9) {
     let walSequence = 0;
-    for (let i = 0; i < preparedRecords; i++) walSequence = driver.submit(putBatches(count, driver.lastIndex * count));
+    for (let i = 0; i < preparedRecords; i++)
+      walSequence = driver.submit(putBatches(putsPerRecord, driver.lastIndex * putsPerRecord));
     await driver.waitDurable(walSequence);
     for (let index = driver.lastIndex - preparedRecords + 1; index <= driver.lastIndex; index++) {
       const before = process.hrtime.bigint();
       await driver.apply(index);
       const nanos = Number(process.hrtime.bigint() - before);
-      values.push(nanos);
+      samplesNanos.push(nanos);
       spentNanos += nanos;
       driver.takeResults();
     }
     driver.compactLog();
   }
-  return values;
+  return samplesNanos;
 }
 
 /** Opens the storage engine and writes one put, so that the group exists. */

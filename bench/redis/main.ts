@@ -50,7 +50,7 @@ export async function main(argv: readonly string[]): Promise<number> {
 async function bench(options: RedisOptions, context: BenchContext): Promise<number> {
   const { workspace, logProgress, report } = context;
   const workloads = selectNames(WORKLOADS, options.only);
-  const rows = workloads.flatMap((workload) =>
+  const scenarios = workloads.flatMap((workload) =>
     PIPELINES.map((pipeline) => ({ workload, pipeline, keys: options.keys })),
   );
   const programs = await findRedis(workspace, logProgress);
@@ -64,7 +64,7 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
   ];
   for (const system of systems) await system.fill(options.keys);
   const measured: RedisRow[] = [];
-  for (const scenario of rows) measured.push(await measureRow(scenario, systems, options, context));
+  for (const scenario of scenarios) measured.push(await measureRow(scenario, systems, options, context));
   const { rounds, seconds, keys } = options;
   process.stdout.write(
     `\neraft ${versions.eraft} (one node; eraft-3: three nodes) vs redis ${versions.redis} (one server, appendfsync always, no AOF rewrite)\n` +

@@ -130,7 +130,9 @@ async function expiry({ client }: ShardedCluster, { seconds, keys }: Options): P
 async function bench(options: Options, context: BenchContext): Promise<undefined> {
   const lines: string[] = [];
   for (const name of options.only ?? CASES)
-    lines.push(...(await withCluster(context, name, (store) => ({ watch, expiry })[name](store, options))));
+    lines.push(
+      ...(await withCluster(context, name, (shardedCluster) => ({ watch, expiry })[name](shardedCluster, options))),
+    );
   process.stdout.write(`\n${renderMachine(context.report.machine)}\n${lines.join('\n')}\n`);
   writeJson(options.json, { ...context.report, lines });
 }

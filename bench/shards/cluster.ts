@@ -20,7 +20,7 @@ export interface ShardedCluster {
 export async function withCluster<T>(
   { workspace }: BenchContext,
   name: string,
-  run: (store: ShardedCluster) => Promise<T>,
+  run: (shardedCluster: ShardedCluster) => Promise<T>,
   flags: readonly string[] = [],
 ): Promise<T> {
   const cluster = await EraftCluster.start(workspace, { nodes: NODES.length, name, flags });

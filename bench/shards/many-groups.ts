@@ -32,10 +32,10 @@ export function measureIdleCost(
   { groups, seconds, settleSeconds }: ManyGroupsOptions,
   context: BenchContext,
 ): Promise<GoalResult[]> {
-  return withCluster(context, 'idle', async (store) => {
-    const oneGroup = await measureIdleUsage(store.cluster, seconds, settleSeconds);
-    await splitEvenly(store, groups, KEYS, context.logProgress);
-    const manyGroups = await measureIdleUsage(store.cluster, seconds, settleSeconds);
+  return withCluster(context, 'idle', async (shardedCluster) => {
+    const oneGroup = await measureIdleUsage(shardedCluster.cluster, seconds, settleSeconds);
+    await splitEvenly(shardedCluster, groups, KEYS, context.logProgress);
+    const manyGroups = await measureIdleUsage(shardedCluster.cluster, seconds, settleSeconds);
     const memory = [manyGroups, oneGroup].map(({ rssBytes }) => `${formatNumber(rssBytes / MIB)} MiB`);
     return [
       goalResult('idleCpu', manyGroups.cpuPercent, `${formatNumber(oneGroup.cpuPercent)} % with one group`),
@@ -87,9 +87,9 @@ export function measureFailover({ groups }: ManyGroupsOptions, context: BenchCon
       ),
     ];
   };
-  const run = async (store: Parameters<typeof splitEvenly>[0]): Promise<GoalResult[]> => {
-    await splitEvenly(store, groups, KEYS, context.logProgress);
-    return await killAndMeasure(store.cluster);
+  const run = async (shardedCluster: Parameters<typeof splitEvenly>[0]): Promise<GoalResult[]> => {
+    await splitEvenly(shardedCluster, groups, KEYS, context.logProgress);
+    return await killAndMeasure(shardedCluster.cluster);
   };
   return withCluster(context, 'failover', run, flags);
 }
@@ -107,10 +107,10 @@ async function countLeaders(endpoints: readonly string[]): Promise<number> {
  * Measures the restart time of a node with many groups and a long log. Another node is down, so the log is retained.
  */
 export function measureRestart({ groups, megabytes }: ManyGroupsOptions, context: BenchContext): Promise<GoalResult[]> {
-  const run = async (store: Parameters<typeof splitEvenly>[0]): Promise<GoalResult[]> => {
-    const { cluster, client } = store;
+  const run = async (shardedCluster: Parameters<typeof splitEvenly>[0]): Promise<GoalResult[]> => {
+    const { cluster, client } = shardedCluster;
     const plan = fillPlan(megabytes);
-    await splitEvenly(store, groups, plan.keys, context.logProgress);
+    await splitEvenly(shardedCluster, groups, plan.keys, context.logProgress);
     const [downNode, restartedNode] = NODES;
     await cluster.killNode(downNode);
     context.logProgress(`restart: writing ${megabytes} MB in values of ${VALUE_BYTES} B`);

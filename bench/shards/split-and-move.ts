@@ -31,12 +31,12 @@ const OTHER_SHARD_PREFIX = 'c';
 const LONG_TIMEOUT = { timeoutMs: LONG_TIMEOUT_MS };
 
 export function measureSplit(options: SplitMoveOptions, context: BenchContext): Promise<GoalResult[]> {
-  return withCluster(context, 'split', async (store) => {
-    const { client } = store;
+  return withCluster(context, 'split', async (shardedCluster) => {
+    const { client } = shardedCluster;
     await client.cluster.split(OTHER_SHARD_PREFIX);
-    await fillHalves(store, options, context);
-    const event = (): Promise<unknown> => client.cluster.split(HALF_PREFIXES[1], LONG_TIMEOUT);
-    const impact = await measureWriteImpact(client, options, event);
+    await fillHalves(shardedCluster, options, context);
+    const splitOrMove = (): Promise<unknown> => client.cluster.split(HALF_PREFIXES[1], LONG_TIMEOUT);
+    const impact = await measureWriteImpact(client, options, splitOrMove);
     return [
       goalResult('splitGap', impact.gapMs, describeGap(impact)),
       goalResult('splitP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact)),
@@ -49,13 +49,13 @@ export function measureSplit(options: SplitMoveOptions, context: BenchContext): 
  * replicas on three nodes it would have nowhere to move.
  */
 export function measureMove(options: SplitMoveOptions, context: BenchContext): Promise<GoalResult[]> {
-  return withCluster(context, 'move', async (store) => {
-    const { client } = store;
+  return withCluster(context, 'move', async (shardedCluster) => {
+    const { client } = shardedCluster;
     const { shards } = await client.cluster.split(OTHER_SHARD_PREFIX);
     const shard = shards[0]?.id;
     if (shard === undefined) throw new BenchError('the split returned no shards');
     await client.cluster.move(shard, [1], LONG_TIMEOUT);
-    await fillHalves(store, options, context);
+    await fillHalves(shardedCluster, options, context);
     const impact = await measureWriteImpact(client, options, () => client.cluster.move(shard, [2], LONG_TIMEOUT));
     return [
       goalResult('moveGap', impact.gapMs, describeGap(impact)),
@@ -110,7 +110,7 @@ const describeP99 = ({ p99Ms, p99BeforeMs }: WriteImpact): string =>
 async function measureWriteImpact(
   client: Client,
   { rate, seconds }: SplitMoveOptions,
-  event: () => Promise<unknown>,
+  splitOrMove: () => Promise<unknown>,
 ): Promise<WriteImpact> {
   const trackers = HALF_PREFIXES.map(() => new WriteGapTracker());
   const otherShardRecorder = new Recorder();
@@ -127,7 +127,7 @@ async function measureWriteImpact(
     await delay(seconds * 1_000);
     const [gapBeforeMs, before] = [takeLongestGap(), otherShardRecorder.takeRecent()];
     const started = performance.now();
-    await event();
+    await splitOrMove();
     const eventSeconds = (performance.now() - started) / 1_000;
     await delay(Math.max(0, seconds - eventSeconds) * 1_000);
     const halfStats = trackers.map((tracker) => tracker.takeStats());

@@ -139,12 +139,12 @@ async function runSteadyLoad(
   const recorder = new Recorder();
   const load = new SteadyLoad(openLoopPlan, clients, recorder);
   const periods: Period[] = [];
-  const count = Math.round((plan.minutes * 60) / plan.periodSeconds);
+  const periodCount = Math.round((plan.minutes * 60) / plan.periodSeconds);
   const started = performance.now();
   let periodStart = started;
   let errors = 0;
   try {
-    for (let period = 1; period <= count; period++) {
+    for (let period = 1; period <= periodCount; period++) {
       await delay(started + period * plan.periodSeconds * 1_000 - performance.now());
       const { operations, p50Us, p99Us } = recorder.takeRecent();
       const now = performance.now();

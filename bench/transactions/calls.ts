@@ -43,13 +43,13 @@ export async function spreadLeaders({ client: { cluster } }: ShardedCluster): Pr
   for (const [i, { id }] of (await cluster.shards()).shards.entries()) await cluster.lead(i + 1, { shard: id });
 }
 
-export async function measureLatency(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
-  const results = await compare(store, options, 1, twoPuts(store));
+export async function measureLatency(shardedCluster: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  const results = await compare(shardedCluster, options, 1, twoPuts(shardedCluster));
   return { ...goal('latency', 'transaction: p50, two shards / one', '×', 3, 2), ...ratioOf(results, 'p50Ms', ' ms') };
 }
 
-export async function measureThroughput(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
-  const results = await compare(store, options, options.callers, twoPuts(store));
+export async function measureThroughput(shardedCluster: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  const results = await compare(shardedCluster, options, options.callers, twoPuts(shardedCluster));
   const label = `${options.callers} callers: transactions/s, two shards / one`;
   return { ...goal('throughput', label, '×', 0.25, 0.4), ...ratioOf(results, 'rate', '/s') };
 }
@@ -58,38 +58,41 @@ export async function measureThroughput(store: ShardedCluster, options: CallOpti
  * Measures `getMany` on more distinct keys than fit in the client's cache of key versions, which speeds up cross-shard
  * reads.
  */
-export function measureGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
-  return measureKeySetReads(store, options, 3_000, 'three keys');
+export function measureGetMany(shardedCluster: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  return measureKeySetReads(shardedCluster, options, 3_000, 'three keys');
 }
 
 /** Measures `getMany` on the same few keys repeatedly, so that the client has their versions cached. */
-export function measureRepeatedGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
-  return measureKeySetReads(store, options, NODES.length, 'three recently read keys');
+export function measureRepeatedGetMany(shardedCluster: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  return measureKeySetReads(shardedCluster, options, NODES.length, 'three recently read keys');
 }
 
 async function measureKeySetReads(
-  store: ShardedCluster,
+  shardedCluster: ShardedCluster,
   options: CallOptions,
   keySets: number,
   label: string,
 ): Promise<GoalResult> {
-  const { client } = store;
+  const { client } = shardedCluster;
   const keysOf = (stride: ShardStride, n: number): string[] =>
     NODES.map((i) => keyIn(n + i * stride, `read/${n % keySets}/${i}`));
   const allKeys = Array.from({ length: keySets }, (_, n) => [...keysOf(0, n), ...keysOf(1, n)]).flat();
   await Promise.all(allKeys.map((key) => client.put(key, VALUE)));
   const callCount: [number, number] = [0, 0];
-  const results = await compare(store, options, 1, (stride) => client.getMany(keysOf(stride, callCount[stride]++)));
+  const results = await compare(shardedCluster, options, 1, (stride) =>
+    client.getMany(keysOf(stride, callCount[stride]++)),
+  );
   return { ...goal('getMany', `${label}: p50, three shards / one`, '×', 2.5, 2), ...ratioOf(results, 'p50Ms', ' ms') };
 }
 
 /** Measures transfers between a few accounts, by clients that each have one transaction in flight. */
-export async function measureContention(store: ShardedCluster, options: CallOptions): Promise<string> {
-  const connect = (): Promise<Client> => Client.connect(store.cluster.endpoints, { timeoutMs: LONG_TIMEOUT_MS });
+export async function measureContention(shardedCluster: ShardedCluster, options: CallOptions): Promise<string> {
+  const connect = (): Promise<Client> =>
+    Client.connect(shardedCluster.cluster.endpoints, { timeoutMs: LONG_TIMEOUT_MS });
   const clients = await Promise.all(Array.from({ length: CONTENDING_CLIENTS }, connect));
   const random = seededRandom(1);
   try {
-    const results = await compare(store, options, CONTENDING_CLIENTS, async (stride, _, caller) => {
+    const results = await compare(shardedCluster, options, CONTENDING_CLIENTS, async (stride, _, caller) => {
       const from = Math.floor(random() * ACCOUNTS);
       const to = (from + 1 + Math.floor(random() * (ACCOUNTS - 1))) % ACCOUNTS;
       await clients[caller]?.transact([

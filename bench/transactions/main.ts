@@ -21,20 +21,24 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
   const selected = options.only ?? CASES;
   const [rows, lines]: [GoalResult[], string[]] = [[], []];
   if (selected.some((caseName) => caseName !== 'snapshot')) {
-    await withCluster(context, 'calls', async (store) => {
-      await spreadLeaders(store);
+    await withCluster(context, 'calls', async (shardedCluster) => {
+      await spreadLeaders(shardedCluster);
       for (const [caseName, measure] of Object.entries({
         throughput: measureThroughput,
         latency: measureLatency,
         getMany: measureGetMany,
         getManyAgain: measureRepeatedGetMany,
       }))
-        if (selected.includes(caseName)) rows.push(await measure(store, options));
-      if (selected.includes('contended')) lines.push(await measureContention(store, options));
+        if (selected.includes(caseName)) rows.push(await measure(shardedCluster, options));
+      if (selected.includes('contended')) lines.push(await measureContention(shardedCluster, options));
     });
   }
   if (selected.includes('snapshot'))
-    rows.push(await withCluster(context, 'snapshot', (store) => measureSnapshotPause(store, options, context)));
+    rows.push(
+      await withCluster(context, 'snapshot', (shardedCluster) =>
+        measureSnapshotPause(shardedCluster, options, context),
+      ),
+    );
   process.stdout.write(`\n${[renderMachine(context.report.machine), renderGoalResults(rows), ...lines].join('\n')}\n`);
   writeJson(options.json, { ...context.report, rows, lines });
 }

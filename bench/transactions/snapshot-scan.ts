@@ -22,16 +22,16 @@ const SCANS_PER_SECOND = 3;
 
 /** Reports the latency of the slowest put as the pause. Interleaved scans without a snapshot provide the baseline. */
 export async function measureSnapshotPause(
-  store: ShardedCluster,
+  shardedCluster: ShardedCluster,
   options: SnapshotScanOptions,
   { logProgress }: BenchContext,
 ): Promise<GoalResult> {
   const { shards, rate, rounds, seconds } = options;
   const plan = steadyPlan(rate);
-  await splitEvenly(store, shards, plan.keys, logProgress);
+  await splitEvenly(shardedCluster, shards, plan.keys, logProgress);
   let longestMs = 0;
   let firstError: unknown;
-  const load = new SteadyLoad(plan, [store.client], {
+  const load = new SteadyLoad(plan, [shardedCluster.client], {
     recordSuccess: (_, ns) => {
       longestMs = Math.max(longestMs, ns / 1e6);
     },
@@ -42,7 +42,7 @@ export async function measureSnapshotPause(
   const scan = async (snapshot: boolean): Promise<{ longestMs: number; scanMs: number }> => {
     longestMs = 0;
     const started = performance.now();
-    for await (const _ of store.client.scan({ snapshot, pageBytes: 1_024 })) break;
+    for await (const _ of shardedCluster.client.scan({ snapshot, pageBytes: 1_024 })) break;
     const scanMs = performance.now() - started;
     await delay(DRAIN_MS);
     return { longestMs, scanMs };

@@ -106,20 +106,20 @@ for (const isSplit of [false, true]) {
     async (open, dir) => {
       const optionsFor = (name: string) => ({ ...SMALL_STORE_OPTIONS, dir: join(dir, name), auth: true });
       const first = await open({ ...optionsFor('first'), listen: await freeAddress() });
-      const [admin, removed] = [
+      const [adminToken, removedUserToken] = [
         await createUserWithToken(first, 'admin', { admin: true }),
         await createUserWithToken(first, 'gone', {}),
       ];
       for (const key of ['a', 'z']) await first.put(key, 'x');
       if (isSplit) await first.cluster.split('m');
       await first.users.remove('gone');
-      const check = async (store: Store): Promise<string> => {
+      const assertKeysAndUsers = async (store: Store): Promise<string> => {
         const { address } = await store.serve(ANY_PORT);
         const keys: string[] = [];
         for await (const { key } of store.as('utf8', 'utf8').scan()) keys.push(key);
         assert.deepEqual(keys, ['a', 'z']);
         assert.deepEqual(
-          await Promise.all([admin, removed, undefined].map((token) => whoamiStatus(address, token))),
+          await Promise.all([adminToken, removedUserToken, undefined].map((token) => whoamiStatus(address, token))),
           [200, 401, 401],
         );
         return address;
@@ -128,19 +128,19 @@ for (const isSplit of [false, true]) {
       const { stdout } = await eraft(['restore', join(dir, 'backup'), '--dir', join(dir, 'restored')]);
       assertMentions(stdout, 2); // The key count, which excludes the internal key that stores the users.
       const restored = await open({ ...optionsFor('restored'), listen: await freeAddress() });
-      const address = await check(restored);
+      const address = await assertKeysAndUsers(restored);
       if (isSplit) await restored.cluster.split('k');
 
       // The log of a restored store does not contain the users. The joining node receives them in a snapshot, and can
       // load them without a leader.
       const joinerOptions = { ...optionsFor('joiner'), listen: await freeAddress() };
-      const joiningNode = await open({ ...joinerOptions, join: address, joinToken: admin });
-      await check(joiningNode);
+      const joiningNode = await open({ ...joinerOptions, join: address, joinToken: adminToken });
+      await assertKeysAndUsers(joiningNode);
       await joiningNode.ready();
       await Promise.all([joiningNode.close(), restored.close(), first.close()]);
-      assert.equal(await whoamiStatus((await (await open(joinerOptions)).serve(ANY_PORT)).address, admin), 200);
+      assert.equal(await whoamiStatus((await (await open(joinerOptions)).serve(ANY_PORT)).address, adminToken), 200);
       await Store.recover({ dir: join(dir, 'first'), confirm: () => true, force: true });
-      await check(await open(optionsFor('first')));
+      await assertKeysAndUsers(await open(optionsFor('first')));
     },
   );
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NumberMap } from '../../ts/base/number-map.js';
 
-const COUNT = 256;
+const KEY_COUNT = 256;
 const SECTIONS = 16;
 
 /** Returns the keys in slot order, which is the order in which `keysWhere` scans the table. */
@@ -19,15 +19,15 @@ function inTableOrder(MapClass: typeof NumberMap, keys: readonly number[]): numb
  * are adjacent, so they occupy few sections.
  */
 function sectionsOccupied(keys: readonly number[]): number {
-  const others = Array.from({ length: 16 * COUNT }, (_, i) => Math.imul(i + 1, 0x9e37_79b1) >>> 0);
+  const others = Array.from({ length: 16 * KEY_COUNT }, (_, i) => Math.imul(i + 1, 0x9e37_79b1) >>> 0);
   const order = inTableOrder(NumberMap, [...others, ...keys]);
   return new Set(keys.map((key) => Math.floor((SECTIONS * order.indexOf(key)) / order.length))).size;
 }
 
 test('keys with any power-of-two stride are spread over the table', () => {
-  for (let step = 1; step * COUNT <= 2 ** 32; step *= 2) {
-    const keys = Array.from({ length: COUNT }, (_, i) => i * step);
-    assert.ok(sectionsOccupied(keys) > SECTIONS / 2, `stride ${step}`);
+  for (let stride = 1; stride * KEY_COUNT <= 2 ** 32; stride *= 2) {
+    const keys = Array.from({ length: KEY_COUNT }, (_, i) => i * stride);
+    assert.ok(sectionsOccupied(keys) > SECTIONS / 2, `stride ${stride}`);
   }
 });
 
@@ -36,6 +36,6 @@ test("keys that collide in a client's process do not collide in the server's pro
   const url = new URL('../../ts/base/number-map.js?client', import.meta.url);
   const { NumberMap: ClientNumberMap } = (await import(url.href)) as { NumberMap: typeof NumberMap };
   const candidates = Array.from({ length: 200_000 }, (_, i) => i + 1);
-  const colliding = inTableOrder(ClientNumberMap, candidates).slice(1_000, 1_000 + COUNT);
+  const colliding = inTableOrder(ClientNumberMap, candidates).slice(1_000, 1_000 + KEY_COUNT);
   assert.ok(sectionsOccupied(colliding) > SECTIONS / 2);
 });

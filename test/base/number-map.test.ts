@@ -12,11 +12,11 @@ test('after any sequence of adds and removes, NumberMap has the same entries and
     fc.property(fc.array(fc.tuple(fc.boolean(), key), { maxLength: 400, size: 'max' }), (steps) => {
       const map = new NumberMap<number>();
       const model = new Map<number, number>();
-      for (const [value, [adds, key]] of steps.entries()) {
-        if (adds) map.add(key, value);
+      for (const [value, [isAdd, key]] of steps.entries()) {
+        if (isAdd) map.add(key, value);
         else assert.equal(map.remove(key), model.get(key));
         model.delete(key);
-        if (adds) model.set(key, value);
+        if (isAdd) model.set(key, value);
         assert.equal(map.size, model.size);
         for (const [key, value] of model) assert.equal(map.get(key), value);
       }

@@ -12,7 +12,7 @@ import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const OUTPUT = `bench with linearizable range
+const TOOL_OUTPUT = `bench with linearizable range
 
 Summary:
   Total:\t2.5 secs.
@@ -34,13 +34,13 @@ Latency distribution:
 `;
 
 test("throughput, duration and latencies are parsed from the output of etcd's benchmark tool", () => {
-  assert.deepEqual(parseToolOutput(OUTPUT), { opsPerSecond: 33238.25, seconds: 2.5, p50Ms: 0.095, p99Ms: 63.2 });
+  assert.deepEqual(parseToolOutput(TOOL_OUTPUT), { opsPerSecond: 33238.25, seconds: 2.5, p50Ms: 0.095, p99Ms: 63.2 });
 });
 
 test('tool output that reports errors or has an unknown format is rejected', () => {
-  const failed = `${OUTPUT}\nError distribution:\n  [12]\tetcdserver: request timed out\n`;
+  const failed = `${TOOL_OUTPUT}\nError distribution:\n  [12]\tetcdserver: request timed out\n`;
   assert.throws(() => parseToolOutput(failed), /request timed out/);
-  assert.throws(() => parseToolOutput(OUTPUT.replace('Requests/sec', 'Ops/sec')), BenchError);
+  assert.throws(() => parseToolOutput(TOOL_OUTPUT.replace('Requests/sec', 'Ops/sec')), BenchError);
   assert.throws(() => parseToolOutput(''), BenchError);
 });
 
@@ -68,20 +68,20 @@ test('there is one row per workload and concurrency, and the workload with the l
   assert.throws(() => buildScenarios(['get-stale'], [50]), UsageError);
 });
 
-const ROW: Scenario = { workload: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
+const SCENARIO: Scenario = { workload: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
 
 test("each workload maps to the matching arguments of etcd's benchmark tool", () => {
-  assert.deepEqual(toolArguments(ROW), ['put', '--key-size=8', '--val-size=256', '--key-space-size=100000']);
-  assert.equal(toolArguments({ ...ROW, workload: 'put-steady', rate: 500 }).at(-1), '--rate=500');
-  assert.equal(toolArguments({ ...ROW, workload: 'get-stale' }).at(-1), '--consistency=s');
-  assert.equal(toolArguments({ ...ROW, workload: 'get-linearizable-1m' }).at(-1), '--consistency=l');
+  assert.deepEqual(toolArguments(SCENARIO), ['put', '--key-size=8', '--val-size=256', '--key-space-size=100000']);
+  assert.equal(toolArguments({ ...SCENARIO, workload: 'put-steady', rate: 500 }).at(-1), '--rate=500');
+  assert.equal(toolArguments({ ...SCENARIO, workload: 'get-stale' }).at(-1), '--consistency=s');
+  assert.equal(toolArguments({ ...SCENARIO, workload: 'get-linearizable-1m' }).at(-1), '--consistency=l');
 });
 
-const figures = (opsPerSecond: number) => ({ opsPerSecond, p50Ms: 8, p99Ms: 20, cpuMicrosPerOp: 10 });
-const measured = (opsPerSecond: number) => ({ median: figures(opsPerSecond), rounds: [figures(opsPerSecond)] });
+const metricsAt = (opsPerSecond: number) => ({ opsPerSecond, p50Ms: 8, p99Ms: 20, cpuMicrosPerOp: 10 });
+const measuredAt = (opsPerSecond: number) => ({ median: metricsAt(opsPerSecond), rounds: [metricsAt(opsPerSecond)] });
 
 test('a row has the results of both systems and the ratio of eraft to etcd', () => {
-  const row = buildEtcdRow(ROW, { eraft: measured(120_000), etcd: measured(15_000) });
+  const row = buildEtcdRow(SCENARIO, { eraft: measuredAt(120_000), etcd: measuredAt(15_000) });
   assert.equal(row.ratios.opsPerSecond, 8);
   assert.equal(row.eraft.opsPerSecond, 120_000);
   assert.ok(!('eraftOnUws' in row));
@@ -89,7 +89,11 @@ test('a row has the results of both systems and the ratio of eraft to etcd', () 
 });
 
 test('with the ws backend, a row also compares it with uWebSockets.js', () => {
-  const row = buildEtcdRow(ROW, { eraft: measured(90_000), eraftOnUws: measured(120_000), etcd: measured(15_000) });
+  const row = buildEtcdRow(SCENARIO, {
+    eraft: measuredAt(90_000),
+    eraftOnUws: measuredAt(120_000),
+    etcd: measuredAt(15_000),
+  });
   assert.equal(row.ratiosToUws?.opsPerSecond, 0.75);
   const text = renderRows([row], 'ws');
   assertGolden('row with both servers', text);

@@ -50,8 +50,8 @@ test('each awaited call yields its own sample', async () => {
 
 test('times are reported per unit when one call processes several units', async () => {
   const sample = async (): Promise<number[]> => [1_000, 2_000, 3_000];
-  const figures = await measureCase({ name: 'x', unit: 'command', unitsPerCall: 10, sample }, 1);
-  assert.deepEqual(figures, {
+  const metrics = await measureCase({ name: 'x', unit: 'command', unitsPerCall: 10, sample }, 1);
+  assert.deepEqual(metrics, {
     perSecond: undefined,
     marginPercent: undefined,
     meanNanos: 200,
@@ -63,8 +63,8 @@ test('times are reported per unit when one call processes several units', async 
 test('benchmark.js runs the given function, and an exception from it fails the measurement', async () => {
   let calls = 0;
   const call = (): number => calls++;
-  const figures = await measureCase({ name: 'x', unit: 'call', unitsPerCall: 1, call }, 0.1);
-  assert.ok((figures.perSecond ?? 0) > 1_000 && calls > 1_000);
+  const metrics = await measureCase({ name: 'x', unit: 'call', unitsPerCall: 1, call }, 0.1);
+  assert.ok((metrics.perSecond ?? 0) > 1_000 && calls > 1_000);
   const failing = (): never => {
     throw new Error('broken work');
   };
@@ -73,11 +73,11 @@ test('benchmark.js runs the given function, and an exception from it fails the m
 
 test('each Raft core workload returns a nonzero result and can be repeated', async () => {
   const { cases } = await raftSuite.open('');
-  for (const work of cases) {
-    assert.ok('call' in work);
-    const first = work.call();
-    for (let i = 0; i < 10_000; i++) work.call();
-    assert.notEqual(first, 0, work.name);
+  for (const benchCase of cases) {
+    assert.ok('call' in benchCase);
+    const first = benchCase.call();
+    for (let i = 0; i < 10_000; i++) benchCase.call();
+    assert.notEqual(first, 0, benchCase.name);
   }
 });
 
@@ -117,7 +117,8 @@ test('each frame workload succeeds, also when it is run a second time', () =>
   withTempDir(async (tempDir) => {
     const { cases, close } = await frameSuite.open(tempDir);
     try {
-      for (const work of [...cases, ...cases]) assert.ok('call' in work && Number(work.call()) > 0, work.name);
+      for (const benchCase of [...cases, ...cases])
+        assert.ok('call' in benchCase && Number(benchCase.call()) > 0, benchCase.name);
     } finally {
       await close();
     }

@@ -97,8 +97,8 @@ test('in the overall verdict drift takes precedence, and a run that did not sust
 });
 
 test('warm-up periods are excluded from the series', () => {
-  const period = (n: number, warm: boolean): Period => ({
-    ...{ period: n, warm, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
+  const period = (n: number, isAfterWarmup: boolean): Period => ({
+    ...{ period: n, warm: isAfterWarmup, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
     ...{ rssBytes: { 'replica 1': n, load: 10 * n }, diskBytes: 100 * n },
   });
   const judgedSeries = seriesOf([period(1, false), period(2, true), period(3, true)]);
@@ -123,9 +123,9 @@ test('disk usage counts the allocated bytes of all subdirectories', () => {
     writeFileSync(join(tempDir, 'a/b/two'), new Uint8Array(100_000).fill(1));
     const bytes = diskBytesOf(tempDir);
     assert.ok(bytes >= 200_000 && bytes < 300_000, `${bytes}`);
-    const monitor = new ResourceSampler({ us: process.pid }, tempDir);
-    const { rssBytes, diskBytes } = monitor.takeMedians();
-    monitor.stop();
+    const sampler = new ResourceSampler({ us: process.pid }, tempDir);
+    const { rssBytes, diskBytes } = sampler.takeMedians();
+    sampler.stop();
     assert.ok((rssBytes.us ?? 0) > 10 * MIB);
     assert.equal(diskBytes, bytes);
   } finally {
@@ -135,9 +135,9 @@ test('disk usage counts the allocated bytes of all subdirectories', () => {
 
 test('when a monitored process has exited, the error names it', () => {
   // No process has this id: Linux allows at most 2^22.
-  const monitor = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
-  monitor.stop();
-  assert.throws(() => monitor.takeMedians(), /replica 2\b.*\b4194305\b/);
+  const sampler = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
+  sampler.stop();
+  assert.throws(() => sampler.takeMedians(), /replica 2\b.*\b4194305\b/);
 });
 
 const OPTIONS = {

@@ -129,17 +129,20 @@ test('every directory of ts/ is a declared layer', () => {
 test('no two layers are allowed to import each other', () => {
   const layers = Object.keys(ALLOWED_IMPORTS).filter((layer) => !layer.endsWith('.ts'));
   for (const layer of layers) {
-    for (const lower of ALLOWED_IMPORTS[layer] ?? []) {
-      assert.ok(!(ALLOWED_IMPORTS[lower] ?? []).includes(layer), `${layer} and ${lower} may import each other`);
+    for (const importedLayer of ALLOWED_IMPORTS[layer] ?? []) {
+      assert.ok(
+        !(ALLOWED_IMPORTS[importedLayer] ?? []).includes(layer),
+        `${layer} and ${importedLayer} may import each other`,
+      );
     }
   }
 });
 
 test('every file imports only from the layers that its layer may use', () => {
   const violations: string[] = [];
-  for (const [file, specifiers] of imports) {
+  for (const [file, fileImports] of imports) {
     const layer = layerOf(file);
-    for (const { specifier } of specifiers) {
+    for (const { specifier } of fileImports) {
       const target = resolveImport(file, specifier);
       if (target === undefined) continue;
       if (!target.startsWith('ts/')) {
@@ -157,8 +160,8 @@ test('every file imports only from the layers that its layer may use', () => {
 test('the Raft core imports nothing outside its own directory', () => {
   const outside = [...imports]
     .filter(([file]) => layerOf(file) === 'raft')
-    .flatMap(([file, list]) =>
-      list
+    .flatMap(([file, fileImports]) =>
+      fileImports
         .filter((imported) => !imported.specifier.startsWith('./'))
         .map((imported) => `${file}: ${imported.specifier}`),
     );
@@ -166,25 +169,25 @@ test('the Raft core imports nothing outside its own directory', () => {
 });
 
 test('there are no import cycles at run time', () => {
-  const done = new Set<string>();
+  const visited = new Set<string>();
   const path: string[] = [];
   const visit = (file: string): void => {
     if (path.includes(file)) assert.fail(`import cycle: ${[...path.slice(path.indexOf(file)), file].join(' -> ')}`);
-    if (done.has(file)) return;
+    if (visited.has(file)) return;
     path.push(file);
     for (const { specifier, typeOnly } of imports.get(file) ?? []) {
       const target = typeOnly ? undefined : resolveImport(file, specifier);
       if (target !== undefined && !target.includes('/generated')) visit(target);
     }
     path.pop();
-    done.add(file);
+    visited.add(file);
   };
   for (const file of files.filter((name) => !name.includes('/generated'))) visit(file);
 });
 
 test(`only ${ADDON_LOADER} loads the addon`, () => {
   const loaders = [...imports]
-    .filter(([, list]) => list.some((imported) => loadsAddon(imported.specifier)))
+    .filter(([, fileImports]) => fileImports.some((imported) => loadsAddon(imported.specifier)))
     .map(([file]) => file);
   assert.deepEqual(
     loaders.filter((file) => file !== ADDON_LOADER),

@@ -173,9 +173,9 @@ describe('a local cluster', () => {
       '--json',
     ];
     for (const workload of ['mixed', 'put', 'get']) {
-      const ran = await run('bench', workload, ...flags, ...(workload === 'mixed' ? ['--rate', '200'] : []));
-      assert.equal(ran.code, 0, ran.stderr);
-      const result = JSON.parse(ran.stdout) as {
+      const benchRun = await run('bench', workload, ...flags, ...(workload === 'mixed' ? ['--rate', '200'] : []));
+      assert.equal(benchRun.code, 0, benchRun.stderr);
+      const result = JSON.parse(benchRun.stdout) as {
         operations: number;
         errors: object;
         kinds: Record<string, { latency: { percentilesUs: object } }>;
@@ -187,14 +187,14 @@ describe('a local cluster', () => {
   });
 
   test('a killed node is reported and restarted', async () => {
-    const victim = supervisor.pid(2);
+    const oldPid = supervisor.pid(2);
     const outputOffset = supervisor.output.length;
-    process.kill(victim, 'SIGKILL');
+    process.kill(oldPid, 'SIGKILL');
     await supervisor.waitForOutput(/SIGKILL[\s\S]*node 2 \| .*event=serving.* pid=\d+\n/, outputOffset);
     const notice = /^.*SIGKILL.*$/m.exec(supervisor.output.slice(outputOffset))?.[0] ?? '';
     assertMentions(notice, 2);
     assertGolden('restart of a killed node', maskNumbers(notice));
-    assert.notEqual(supervisor.pid(2), victim);
+    assert.notEqual(supervisor.pid(2), oldPid);
     assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
   });
 

@@ -124,8 +124,8 @@ test('contradictory values are rejected', () => {
   const peers = '1=127.0.0.1:1,2=127.0.0.1:2';
   assertGolden('id missing from peers', usageErrorOf(() => buildServeConfig(load({ id: '3', peers }))).message);
   assertGolden('join without peerListen', usageErrorOf(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
-  const joining = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
-  assertGolden('join with peers', usageErrorOf(() => buildServeConfig(load({ ...joining, peers }))).message);
+  const joinFlags = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
+  assertGolden('join with peers', usageErrorOf(() => buildServeConfig(load({ ...joinFlags, peers }))).message);
   assert.throws(() => buildServeConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
   assert.throws(() => buildServeConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });

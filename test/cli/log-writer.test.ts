@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { LogWriter } from '../../ts/cli/log-writer.js';
 
-const LOGGING = new URL('../../ts/cli/logging.js', import.meta.url).href;
+const LOGGING_MODULE_URL = new URL('../../ts/cli/logging.js', import.meta.url).href;
 
 test('dropped lines are counted, and a notice marks the gap in the output', () => {
   const written: string[] = [];
@@ -36,7 +36,7 @@ test('dropped lines are counted, and a notice marks the gap in the output', () =
 
 /** A script that logs more than a pipe can buffer, and prints the number of dropped lines on standard output. */
 const FLOOD_SCRIPT = `
-  const { openLogger } = await import(${JSON.stringify(LOGGING)});
+  const { openLogger } = await import(${JSON.stringify(LOGGING_MODULE_URL)});
   const logger = openLogger('info', 'json', {}, Infinity);
   for (let i = 0; i < 200; i++) {
     for (let j = 0; j < 100; j++) logger.info('x'.repeat(200));

@@ -9,20 +9,29 @@ import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { assertMentions } from '../support/messages.js';
 
-const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
+const NATIVE_MODULE_URL = new URL('../../ts/storage/native.js', import.meta.url).href;
 
 test('a process that is restricted to one CPU reports no spare CPUs', () => {
   const [, firstCpu = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
-  const script = `console.log((await import('${NATIVE}')).loadOsScheduler().hasSpareCpus())`;
+  const script = `console.log((await import('${NATIVE_MODULE_URL}')).loadOsScheduler().hasSpareCpus())`;
   const output = execFileSync('taskset', ['-c', firstCpu, process.execPath, '--input-type=module', '-e', script]);
   assert.equal(output.toString(), 'false\n');
 });
 
 test('serve enables busy polling if there are spare CPUs, unless --poll-micros is 0', () =>
   withTempDir(async (dir) => {
-    const serve = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json', '--until-input-ends'];
+    const serveArgs = [
+      'serve',
+      '--data-dir',
+      dir,
+      '--listen',
+      '127.0.0.1:0',
+      '--log-format',
+      'json',
+      '--until-input-ends',
+    ];
     const pollMicrosOf = async (...flags: string[]): Promise<number> =>
-      Number(/"pollMicros":(\d+)/.exec((await eraft([...serve, ...flags])).stderr)?.[1]);
+      Number(/"pollMicros":(\d+)/.exec((await eraft([...serveArgs, ...flags])).stderr)?.[1]);
     assert.equal(await pollMicrosOf(), loadOsScheduler().hasSpareCpus() ? 1_000 : 0);
     assert.equal(await pollMicrosOf('--poll-micros', '0'), 0);
   }));

@@ -48,8 +48,8 @@ test(
       const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
       const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
       const dir = (id: number): string => join(tempDir, `${id}`);
-      const startMember = (id: number, data = dir(id)): Promise<ServerProcess> =>
-        ServerProcess.start(data, ...portsOf(id), '--id', `${id}`, '--peers', peers);
+      const startMember = (id: number, dataDir = dir(id)): Promise<ServerProcess> =>
+        ServerProcess.start(dataDir, ...portsOf(id), '--id', `${id}`, '--peers', peers);
       const startJoining = (id: number): Promise<ServerProcess> =>
         ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
       const [node1, node2, node3] = (await Promise.all(ids.map((id) => startMember(id)))) as [
@@ -65,18 +65,18 @@ test(
       // Wait until node 1 has applied all 200 writes.
       await survivor.get('key-0', { consistency: 'stale', minRevision: revision });
       await survivor.close();
-      let next = 200;
+      let nextKeyNumber = 200;
       const writer = (async () => {
-        for (; ; next++) await client.put(`key-${next}`, `${next}`);
+        for (; ; nextKeyNumber++) await client.put(`key-${nextKeyNumber}`, `${nextKeyNumber}`);
       })();
       await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
       await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
       cpSync(dir(2), join(tempDir, 'old-disk'), { recursive: true });
       for (const id of [2, 3]) rmSync(dir(id), { recursive: true });
 
-      const running = await eraft(['recover', '--data-dir', dir(1), '--yes']);
-      assert.equal(running.code, EXIT.environment, running.stderr);
-      assert.match(running.stderr, /ERAFT_DATA_LOCKED/);
+      const whileRunning = await eraft(['recover', '--data-dir', dir(1), '--yes']);
+      assert.equal(whileRunning.code, EXIT.environment, whileRunning.stderr);
+      assert.match(whileRunning.stderr, /ERAFT_DATA_LOCKED/);
       await node1.stop();
 
       const before = await dryRun(dir(1));
@@ -91,7 +91,7 @@ test(
       assert.equal(recovered.code, EXIT.ok, recovered.stderr);
       assert.match(recovered.stdout, /before-recovery/);
 
-      const first = await startMember(1); // Started with the same flags as before the recovery.
+      const recoveredNode = await startMember(1); // Started with the same flags as before the recovery.
       const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
       assert.notEqual(newClient.clusterId, before.clusterId);
       const newKv = newClient.as('utf8', 'utf8');
@@ -106,7 +106,7 @@ test(
       await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
       await oldMember.stop('SIGKILL');
       await startJoining(2);
-      const last = await startJoining(3);
+      const lastJoiner = await startJoining(3);
       for (;;) {
         const nodes = await newClient.cluster.nodes();
         assert.ok(
@@ -120,8 +120,8 @@ test(
       // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
       // The node in dir(3) has joined with the id 5.
       await newClient.cluster.remove(5);
-      await last.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
-      await Promise.all([last.stop(), first.stop()]);
+      await lastJoiner.waitForLog(/ERAFT_IDENTITY_MISMATCH|"event":"removed"/);
+      await Promise.all([lastJoiner.stop(), recoveredNode.stop()]);
       for (const [id, label] of [
         [3, 'removed replica'],
         [1, 'majority is alive'],
@@ -157,8 +157,8 @@ test(
   { timeout: 180_000 },
   () =>
     withTempDir(async (tempDir) => {
-      const origin = join(tempDir, 'origin');
-      await createFilledStore(origin);
+      const templateDir = join(tempDir, 'origin');
+      await createFilledStore(templateDir);
       // Recovery creates these paths in this order. It is killed as soon as the path exists.
       for (const killAtPath of [
         'recovering',
@@ -169,14 +169,14 @@ test(
       ]) {
         const dir = join(tempDir, killAtPath.replace('/', '-'));
         mkdirSync(dir, { mode: 0o700 });
-        cpSync(origin, dir, { recursive: true });
+        cpSync(templateDir, dir, { recursive: true });
         const child = spawn(process.execPath, [CLI_PATH, 'recover', '--data-dir', dir, '--yes'], {
           env: cleanEnvironment(),
         });
-        const ended = once(child, 'exit');
+        const exited = once(child, 'exit');
         while (child.exitCode === null && !existsSync(join(dir, killAtPath))) await new Promise(setImmediate);
         child.kill('SIGKILL');
-        await ended;
+        await exited;
         const retry = await eraft(['recover', '--data-dir', dir, '--yes']);
         assert.equal(retry.code, EXIT.ok, `${killAtPath}: ${retry.stderr}`);
         assert.equal(await countKeys(dir), 100, killAtPath);

@@ -26,8 +26,8 @@ async function keysOf(store: Pick<Store, 'scan'>): Promise<string> {
 }
 
 /** Runs `body` against a cluster of `nodes` nodes that has four shards and a value for each of `KEYS`. */
-async function withShards(dir: string, nodes: number, body: (endpoints: string) => Promise<void>): Promise<void> {
-  const supervisor = new Supervisor(dir, '--nodes', String(nodes), '--shards', '4');
+async function withShards(dir: string, nodeCount: number, body: (endpoints: string) => Promise<void>): Promise<void> {
+  const supervisor = new Supervisor(dir, '--nodes', String(nodeCount), '--shards', '4');
   try {
     await supervisor.ready();
     const client = await Client.connect(supervisor.endpoints.split(','));
@@ -42,11 +42,11 @@ async function withShards(dir: string, nodes: number, body: (endpoints: string) 
 /** Starts only node 1 of a stopped cluster, with the ports that the supervisor chose, and connects a client to it. */
 async function startFirstNode(dir: string): Promise<[ServerProcess, Client]> {
   const ports = JSON.parse(readFileSync(join(dir, 'ports.json'), 'utf8')) as Record<'client' | 'peer', number[]>;
-  const [client = 0] = ports.client;
-  const [peer = 0] = ports.peer;
+  const [clientPort = 0] = ports.client;
+  const [peerPort = 0] = ports.peer;
   const peers = ports.peer.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
-  const server = await ServerProcess.start(join(dir, 'node-1'), client, peer, '--id', '1', '--peers', peers);
-  return [server, await Client.connect(`127.0.0.1:${client}`)];
+  const server = await ServerProcess.start(join(dir, 'node-1'), clientPort, peerPort, '--id', '1', '--peers', peers);
+  return [server, await Client.connect(`127.0.0.1:${clientPort}`)];
 }
 
 test(
@@ -71,8 +71,8 @@ test(
         ['', '9', 'i', 'r'],
       );
 
-      const [first, second] = snapshots.map(({ bytes }) => bytes);
-      writeFileSync(truncated, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
+      const [firstShardBytes, secondShardBytes] = snapshots.map(({ bytes }) => bytes);
+      writeFileSync(truncated, readFileSync(file).subarray(0, (firstShardBytes ?? 0) + (secondShardBytes ?? 0)));
       const refused = await eraft(['restore', truncated, '--data-dir', join(tempDir, 'never')]);
       assert.equal(refused.code, EXIT.environment, refused.stdout);
       assertMentions(refused.stderr, '"i"');
@@ -118,8 +118,8 @@ test(
           const { nodes } = await client.status();
           // Node 1 learns of the removal of its replica slightly later.
           const replicaCount = nodes.find(({ id }) => id === 1)?.shardReplicas;
-          const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
-          const isSettled = areSettled && replicaCount === 4 - missingShards.length;
+          const areMovesComplete = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
+          const isSettled = areMovesComplete && replicaCount === 4 - missingShards.length;
           if (isSettled && missingShards.length === 1)
             missingStart = Buffer.from(missingShards[0]?.start ?? '').toString();
           if (isSettled && missingShards.length === 1) break;

@@ -59,12 +59,12 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   });
 
   test('status shows the shard count, and the start key and nodes of each shard', async () => {
-    const { nodes: replicas, shards = [], shardCount } = await json<ClusterStatus>('status');
+    const { nodes: nodeStatuses, shards = [], shardCount } = await json<ClusterStatus>('status');
     assert.deepEqual(
       shards.map(({ start }) => start),
       ['', '9', 'i', 'r'],
     );
-    assert.deepEqual([replicas.length, shardCount], [5, 4]);
+    assert.deepEqual([nodeStatuses.length, shardCount], [5, 4]);
     const { stdout } = await run('status');
     const [nodeTable = '', shardTable = ''] = stdout.split('\n\n');
     assertGolden('columns of the node table', cellsOf(nodeTable, / {2}/).join(' | '));

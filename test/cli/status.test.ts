@@ -62,8 +62,8 @@ test('the node that still has the data is shown, even if most other nodes were w
     leader: null,
     nodes: [unreachable(1), unreachable(2), survivor],
   };
-  const best = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
-  assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), best);
+  const expectedMerge = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
+  assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), expectedMerge);
   const otherCluster: ClusterStatus = {
     clusterId: 'd',
     leader: 1,
@@ -77,16 +77,16 @@ test('status shows an uninitialized node while the cluster has not formed', { ti
     const server = await Server.listen();
     const [ownPort, absentPeerPort] = [await freePort(), await freePort()];
     const peers = { 1: `127.0.0.1:${ownPort}`, 2: `127.0.0.1:${absentPeerPort}` };
-    const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
+    const node = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
     try {
-      server.serve(replica);
+      server.serve(node);
       const { code, stdout } = await eraft(['status', '--endpoints', server.address]);
       assert.equal(code, 0);
       assertGolden('heading of a cluster that has not formed', firstLine(stdout));
       assert.match(stdout, /1 +127\.0\.0\.1:\d+ +uninitialized/);
     } finally {
       await server.close();
-      await replica.close();
+      await node.close();
     }
   }),
 );

@@ -19,11 +19,11 @@ import { connect, startFakeNode, toClose } from './socket-helpers.js';
 const assertGolden = goldenFile(import.meta.url);
 
 test('a new client sends a hello and can then write, read and scan', async () => {
-  const server = await startFakeNode();
-  const client = await connect(server.address, { name: 'test 1.0', cluster: CLUSTER_ID });
+  const node = await startFakeNode();
+  const client = await connect(node.address, { name: 'test 1.0', cluster: CLUSTER_ID });
   assert.equal(client.state, 'connected');
   assert.equal(client.clusterId, CLUSTER_ID);
-  assert.deepEqual(server.hellos, [
+  assert.deepEqual(node.hellos, [
     { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test 1.0' },
   ]);
   const text = client.as('utf8', 'utf8');
@@ -49,9 +49,9 @@ test('after a malformed response the client reconnects and the pending call comp
     Buffer.from(encodeFrame(FRAME.writeReply, 1, 1, 0, Buffer.alloc(9, 7))),
     'text',
   ];
-  const server = await startFakeNode();
-  const client = await connect(server.address, { timeoutMs: 20_000 });
-  server.intercept = (frame, socket) => {
+  const node = await startFakeNode();
+  const client = await connect(node.address, { timeoutMs: 20_000 });
+  node.intercept = (frame, socket) => {
     const invalid = garbage.pop();
     if (invalid === undefined) return false;
     // The 25-byte frame is the write reply. Give it the request's id (at offset 8), so that the client parses its body.
@@ -61,42 +61,42 @@ test('after a malformed response the client reconnects and the pending call comp
   };
   await client.put('k', 'v');
   assert.equal(garbage.length, 0);
-  assert.ok(server.hellos.length >= 4);
+  assert.ok(node.hellos.length >= 4);
 });
 
 test('an oversized frame closes the connection before it is read', async () => {
-  const server = await startFakeNode();
-  const client = await connect(server.address, { timeoutMs: 20_000 });
+  const node = await startFakeNode();
+  const client = await connect(node.address, { timeoutMs: 20_000 });
   let first = true;
-  server.intercept = (_frame, socket) => {
+  node.intercept = (_frame, socket) => {
     if (!first) return false;
     first = false;
     socket.send(Buffer.alloc(5 * 1024 * 1024));
     return true;
   };
   await client.put('k', 'v');
-  assert.equal(server.hellos.length, 2);
+  assert.equal(node.hellos.length, 2);
 });
 
 test('connecting to a node with an unsupported protocol version fails with ERAFT_VERSION', async () => {
-  const server = await startFakeNode();
-  server.helloResponse = (id) => encodeWelcome({ ...welcomeFrom(id), version: 7 });
-  await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION' });
-  server.helloResponse = () => encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), 1, 0);
-  await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION', message: 'versions 2 to 3' });
+  const node = await startFakeNode();
+  node.helloResponse = (id) => encodeWelcome({ ...welcomeFrom(id), version: 7 });
+  await assert.rejects(connect(node.address), { code: 'ERAFT_VERSION' });
+  node.helloResponse = () => encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), 1, 0);
+  await assert.rejects(connect(node.address), { code: 'ERAFT_VERSION', message: 'versions 2 to 3' });
 });
 
 test('connecting to a node of another cluster fails with ERAFT_WRONG_CLUSTER', async () => {
-  const server = await startFakeNode();
-  await assert.rejects(connect(server.address, { cluster: 'f'.repeat(32) }), { code: 'ERAFT_WRONG_CLUSTER' });
+  const node = await startFakeNode();
+  await assert.rejects(connect(node.address, { cluster: 'f'.repeat(32) }), { code: 'ERAFT_WRONG_CLUSTER' });
 });
 
 test('a client that reconnects to a different cluster closes with ERAFT_WRONG_CLUSTER', async () => {
-  const server = await startFakeNode();
-  const client = await connect(server.address);
+  const node = await startFakeNode();
+  const client = await connect(node.address);
   await client.put('k', '1');
-  server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
-  server.dropConnections();
+  node.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
+  node.dropConnections();
   await new Promise<void>((resolve) => client.once('state', () => resolve()));
   for (const value of ['2', '3']) {
     await assert.rejects(client.put('k', value), (error: EraftError) => {
@@ -106,17 +106,17 @@ test('a client that reconnects to a different cluster closes with ERAFT_WRONG_CL
     });
   }
   assert.equal(client.state, 'closed');
-  assert.ok(server.hellos.slice(1).every((hello) => hello.cluster === CLUSTER_ID));
-  await (await connect(server.address)).put('k', '4');
+  assert.ok(node.hellos.slice(1).every((hello) => hello.cluster === CLUSTER_ID));
+  await (await connect(node.address)).put('k', '4');
 });
 
 test('a write in flight when the cluster is replaced has an unknown outcome', async () => {
-  const server = await startFakeNode();
-  const client = await connect(server.address);
+  const node = await startFakeNode();
+  const client = await connect(node.address);
   await client.put('k', '1');
-  server.intercept = (frame, socket) => {
+  node.intercept = (frame, socket) => {
     if (readFrameHeader(frame).kind !== FRAME.write) return false;
-    server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
+    node.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
     socket.terminate();
     return true;
   };
@@ -126,7 +126,7 @@ test('a write in flight when the cluster is replaced has an unknown outcome', as
 test('with one endpoint in another cluster and the rest down, a call times out and the error names that cluster', async () => {
   const [first, other] = [await startFakeNode(1), await startFakeNode(2)];
   const client = await connect([first.address, other.address]);
-  for (const server of [first, other]) server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
+  for (const node of [first, other]) node.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
   await other.close();
   first.dropConnections();
   await assert.rejects(client.put('k', '2', { timeoutMs: 300 }), (error: EraftError) => {
@@ -152,9 +152,9 @@ test('an endpoint that accepts connections but never responds times out, and the
   await once(silentServer, 'listening');
   toClose.push({ close: () => new Promise((resolve) => silentServer.close(resolve)) });
   const { port } = silentServer.address() as { port: number };
-  const server = await startFakeNode();
+  const node = await startFakeNode();
   await assert.rejects(connect(`127.0.0.1:${port}`, { timeoutMs: 150 }), { code: 'ERAFT_UNAVAILABLE' });
-  const client = await connect(`127.0.0.1:${port},${server.address}`, { connectTimeoutMs: 50 });
+  const client = await connect(`127.0.0.1:${port},${node.address}`, { connectTimeoutMs: 50 });
   await client.put('k', 'v');
 });
 
@@ -181,10 +181,10 @@ test('connect() rejects invalid endpoints and options', async () => {
 });
 
 test('a client keeps the process alive only while a call is pending, and loads no native code', async () => {
-  const server = await startFakeNode();
+  const node = await startFakeNode();
   const script = `
     import { Client } from ${JSON.stringify(new URL('../../ts/client.js', import.meta.url).href)};
-    const client = await Client.connect('${server.address}');
+    const client = await Client.connect('${node.address}');
     client.put('k', 'v').then((w) => console.log('revision', w.revision));
     const native = process.report.getReport().sharedObjects.filter((f) => f.endsWith('.node'));
     console.log('native', native.length);
@@ -192,13 +192,13 @@ test('a client keeps the process alive only while a call is pending, and loads n
   const child = spawn(process.execPath, ['--input-type=module', '-e', script], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
-  let out = '';
+  let stdout = '';
   child.stdout.on('data', (text) => {
-    out += text;
+    stdout += text;
   });
   const [code] = await once(child, 'exit');
   assert.equal(code, 0);
-  assert.equal(out, 'native 0\nrevision 2\n');
+  assert.equal(stdout, 'native 0\nrevision 2\n');
 });
 
 test('calls with the same signal share one abort listener, which is removed when they settle', async () => {
@@ -232,12 +232,12 @@ test('an HTTP 403 response fails connect() immediately with the reason from the 
 });
 
 test('if no endpoint is reachable, the error gives the cause for each one', async () => {
-  const ports = ['127.0.0.1:1', '127.0.0.1:2'];
-  await assert.rejects(Client.connect(ports, { timeoutMs: 500 }), ({ code, message }: EraftError) => {
+  const addresses = ['127.0.0.1:1', '127.0.0.1:2'];
+  await assert.rejects(Client.connect(addresses, { timeoutMs: 500 }), ({ code, message }: EraftError) => {
     assert.equal(code, 'ERAFT_UNAVAILABLE');
-    assertMentions(message, ...ports);
+    assertMentions(message, ...addresses);
     const reasons = message.split(/127\.0\.0\.1:\d/).filter((part) => part.includes('ECONNREFUSED'));
-    assert.ok(reasons.length >= ports.length, message);
+    assert.ok(reasons.length >= addresses.length, message);
     return true;
   });
 });

@@ -75,10 +75,10 @@ async function run(seed: number): Promise<void> {
   transport.actionFor = () => 'respond';
   if (transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
   transport.up();
-  const last = track(kv.put('last', ''));
+  const finalPut = track(kv.put('last', ''));
   await clock.advance(10_000);
   for (const delayedFrame of delayedFrames) model.handle(delayedFrame);
-  assert.equal(last.state, 'fulfilled', 'writes must succeed after the network has healed');
+  assert.equal(finalPut.state, 'fulfilled', 'writes must succeed after the network has healed');
   checkOutcomes(writes, model.applied);
   assert.equal(clock.timerCount, 0);
 }

@@ -13,13 +13,13 @@ import { FakeNode, welcomeFrom } from './fake-node.js';
 import { connect, startFakeNode, toClose } from './socket-helpers.js';
 
 test('after a connection breaks, the client reconnects and each write is applied once', async () => {
-  const server = await startFakeNode();
-  const client = await connect(server.address);
-  let frames = 0;
-  server.intercept = (frame, socket) => {
+  const node = await startFakeNode();
+  const client = await connect(node.address);
+  let writeCount = 0;
+  node.intercept = (frame, socket) => {
     // Every third write breaks the connection.
-    if (readFrameHeader(frame).kind !== FRAME.write || ++frames % 3 !== 0) return false;
-    if (frames % 2 === 0) server.model.handle(frame); // The write is applied, but its response is lost.
+    if (readFrameHeader(frame).kind !== FRAME.write || ++writeCount % 3 !== 0) return false;
+    if (writeCount % 2 === 0) node.model.handle(frame); // The write is applied, but its response is lost.
     socket.terminate();
     return true;
   };
@@ -50,9 +50,9 @@ test('the next endpoint is tried when one refuses the connection', async () => {
   const stoppedNode = await FakeNode.listen(9);
   const { address } = stoppedNode;
   await stoppedNode.close();
-  const server = await startFakeNode();
+  const node = await startFakeNode();
   for (let i = 0; i < 4; i++) {
-    const client = await connect([address, server.address]);
+    const client = await connect([address, node.address]);
     await client.put('k', String(i));
   }
 });
@@ -135,9 +135,9 @@ test('the client moves to another node when its node has no leader', async () =>
 
 test('if the announced leader is unreachable, the client keeps using its current node', async () => {
   const stoppedNode = await FakeNode.listen(2);
-  const server = await startFakeNode();
-  const client = await connect(server.address);
-  server.announceLeader(stoppedNode);
+  const node = await startFakeNode();
+  const client = await connect(node.address);
+  node.announceLeader(stoppedNode);
   await stoppedNode.close();
   for (let i = 0; i < 5; i++) await client.put('k', String(i));
   assert.equal(client.state, 'connected');
@@ -146,12 +146,12 @@ test('if the announced leader is unreachable, the client keeps using its current
 test('a leader that is announced while the previous one is being dialled is connected to afterwards', async () => {
   const model = new GroupModel();
   const [one, three] = [await startFakeNode(1, model), await startFakeNode(3, model)];
-  const silent = createServer().listen(0, '127.0.0.1');
-  await once(silent, 'listening');
+  const silentServer = createServer().listen(0, '127.0.0.1');
+  await once(silentServer, 'listening');
   const client = await connect(one.address, { connectTimeoutMs: 200 });
-  one.announceLeader({ id: 2, address: `127.0.0.1:${(silent.address() as AddressInfo).port}` });
-  await once(silent, 'connection');
+  one.announceLeader({ id: 2, address: `127.0.0.1:${(silentServer.address() as AddressInfo).port}` });
+  await once(silentServer, 'connection');
   one.announceLeader(three);
   while (three.sockets.size === 0) await client.put('k', 'v');
-  silent.close();
+  silentServer.close();
 });

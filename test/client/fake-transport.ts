@@ -79,7 +79,7 @@ export class FakeTransport<M extends FrameHandler = GroupModel> implements Clien
     this.#events?.onDown(reason);
   }
 
-  ended(reason: EraftError): void {
+  failPermanently(reason: EraftError): void {
     this.isUp = false;
     this.#events?.onEnded(reason);
   }

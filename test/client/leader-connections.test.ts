@@ -25,12 +25,12 @@ const leaderAt = (id: number): Leader => ({ id, address: `node:${id}` });
  * Creates a transport that is connected to node 1. `send` sends one request and returns the frames that went out, as
  * `node:request`. `lost` collects the ids of requests that the transport reported as lost.
  */
-async function connected() {
+async function createConnectedTransport() {
   const clock = new VirtualClock();
   const sockets = new Map<number, WebSocketEvents>();
   const sent: string[] = [];
   const lost: number[] = [];
-  const frames: number[] = [];
+  const receivedKinds: number[] = [];
   const dial: Dial = ({ address }, events) => {
     const id = Number(address.at(-1));
     clock.after(0, () => {
@@ -55,7 +55,7 @@ async function connected() {
     { ...options, clock, random: () => 0.5, dial },
     { ...listener, onPermanentFailure: noop },
   );
-  const onFrame = (bytes: Uint8Array): void => void frames.push(bytes[0] ?? 0);
+  const onFrame = (bytes: Uint8Array): void => void receivedKinds.push(bytes[0] ?? 0);
   transport.open({
     onUp: noop,
     onDown: noop,
@@ -69,13 +69,13 @@ async function connected() {
     return sent.splice(0);
   };
   const respond = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);
-  return { clock, transport, sockets, lost, frames, send, respond };
+  return { clock, transport, sockets, lost, receivedKinds, send, respond };
 }
 
 const writeResponse = (request: number): Uint8Array => encodeFrame(FRAME.writeReply, SHARD, request, 0, NO_BYTES);
 
 test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
-  const { clock, transport, send } = await connected();
+  const { clock, transport, send } = await createConnectedTransport();
   assert.deepEqual(send(1), ['1:1']);
   transport.setShardLeader(SHARD, leaderAt(2));
   assert.deepEqual(send(2), ['1:2']);
@@ -90,7 +90,7 @@ test('writes and reads go to the shard leader once it is connected, and other fr
 });
 
 test('when a leader connection breaks, its pending requests are lost and the main connection is used until it is back', async () => {
-  const { clock, transport, sockets, lost, send, respond } = await connected();
+  const { clock, transport, sockets, lost, send, respond } = await createConnectedTransport();
   transport.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.advance(200);
@@ -105,13 +105,13 @@ test('when a leader connection breaks, its pending requests are lost and the mai
 });
 
 test('after a leader connection returns an error, the main connection is used for a while', async () => {
-  const { clock, transport, frames, send, respond } = await connected();
+  const { clock, transport, receivedKinds, send, respond } = await createConnectedTransport();
   transport.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.advance(200);
   send(2);
   respond(2, encodeError(new EraftError('ERAFT_UNAVAILABLE', 'no quorum'), SHARD, 2));
-  assert.deepEqual(frames, [FRAME.error]);
+  assert.deepEqual(receivedKinds, [FRAME.error]);
   assert.deepEqual(send(3), ['1:3']);
   await clock.advance(1_000);
   assert.deepEqual(send(4), ['2:4']);
@@ -119,13 +119,13 @@ test('after a leader connection returns an error, the main connection is used fo
 });
 
 test('a leader connection ignores leader announcements, but closes if its node was removed', async () => {
-  const { clock, transport, lost, frames, send, respond } = await connected();
+  const { clock, transport, lost, receivedKinds, send, respond } = await createConnectedTransport();
   transport.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.advance(200);
   send(2);
   respond(2, encodeLeader(leaderAt(3), '', 1));
-  assert.deepEqual([frames, lost], [[], []]);
+  assert.deepEqual([receivedKinds, lost], [[], []]);
   respond(2, encodeLeader({ ...leaderAt(3), removed: true }, '', 1));
   assert.deepEqual(lost, [2]);
   assert.deepEqual(send(3), ['1:3']);
@@ -133,7 +133,7 @@ test('a leader connection ignores leader announcements, but closes if its node w
 });
 
 test('an idle leader connection is closed, and reopened on demand', async () => {
-  const { clock, transport, sockets, send, respond } = await connected();
+  const { clock, transport, sockets, send, respond } = await createConnectedTransport();
   transport.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.advance(200);
@@ -148,7 +148,7 @@ test('an idle leader connection is closed, and reopened on demand', async () => 
 });
 
 test('after ERAFT_NOT_LEADER, a node gets no requests for the shard until it is reported as leader again', async () => {
-  const { clock, transport, send, respond } = await connected();
+  const { clock, transport, send, respond } = await createConnectedTransport();
   transport.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.advance(200);

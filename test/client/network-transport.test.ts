@@ -48,15 +48,15 @@ test('after a leader change, clients reconnect gradually and use the old node un
 
   await clock.advance(1_000);
   assert.equal(dialled.length, transports.length);
-  const perTick = new Map<number, number>();
+  const dialsPerInterval = new Map<number, number>();
   for (const { address, at } of dialled) {
     assert.equal(address, 'replica:2');
-    const tick = Math.floor((at - startMs) / 10);
-    perTick.set(tick, (perTick.get(tick) ?? 0) + 1);
+    const interval = Math.floor((at - startMs) / 10);
+    dialsPerInterval.set(interval, (dialsPerInterval.get(interval) ?? 0) + 1);
   }
   assert.ok(
-    Math.max(...perTick.values()) <= 20,
-    `too many connection attempts in one 10 ms interval: ${[...perTick.values()].join(', ')}`,
+    Math.max(...dialsPerInterval.values()) <= 20,
+    `too many connection attempts in one 10 ms interval: ${[...dialsPerInterval.values()].join(', ')}`,
   );
   for (const transport of transports) transport.close();
 });

@@ -8,12 +8,12 @@ import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeNode } from './fake-node.js';
 
 /** Runs a scenario of process-child.ts in a child process until it exits, and returns its stdout. */
-async function runInChild(scenario: string, prepare: (server: FakeNode) => void = () => undefined): Promise<string> {
-  const server = await FakeNode.listen(1);
-  prepare(server);
+async function runInChild(scenario: string, prepare: (node: FakeNode) => void = () => undefined): Promise<string> {
+  const node = await FakeNode.listen(1);
+  prepare(node);
   try {
     const program = fileURLToPath(new URL('./process-child.js', import.meta.url));
-    const child = spawn(process.execPath, [program, scenario, server.address], {
+    const child = spawn(process.execPath, [program, scenario, node.address], {
       stdio: ['ignore', 'pipe', 'inherit'],
     });
     let stdout = '';
@@ -23,7 +23,7 @@ async function runInChild(scenario: string, prepare: (server: FakeNode) => void 
     assert.deepEqual(await once(child, 'exit'), [0, null]);
     return stdout;
   } finally {
-    await server.close();
+    await node.close();
   }
 }
 
@@ -35,8 +35,8 @@ test('an idle client lets the process exit even if the first address of a host n
 
 test('an event listener that throws does not stop the client', { timeout: 60_000 }, async () => {
   let disconnected = false;
-  const stdout = await runInChild('throwing', (server) => {
-    server.intercept = (frame, socket) => {
+  const stdout = await runInChild('throwing', (node) => {
+    node.intercept = (frame, socket) => {
       if (disconnected || readFrameHeader(frame).kind !== FRAME.write) return false;
       disconnected = true;
       socket.terminate();

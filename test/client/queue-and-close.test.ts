@@ -117,7 +117,7 @@ test('a permanent transport failure rejects pending and later calls', async () =
   transport.actionFor = () => 'hold';
   const sent = track(kv.put('sent', ''));
   await clock.runUntilIdle();
-  transport.ended(new EraftError('ERAFT_FAILED', 'the disk failed', { outcome: 'not-applied' }));
+  transport.failPermanently(new EraftError('ERAFT_FAILED', 'the disk failed', { outcome: 'not-applied' }));
   await clock.runUntilIdle();
   assert.deepEqual(errorSummary(sent), ['ERAFT_FAILED', 'unknown', false]);
   const later = track(kv.put('later', ''));

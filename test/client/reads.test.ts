@@ -219,10 +219,10 @@ test('consecutive calls share a timer, and an idle client has none', async () =>
   }
   assert.ok(timersStarted <= 10, `${timersStarted} timers for 19 calls`);
   assert.equal(clock.timerCount, 0, 'no timer may keep the process alive');
-  const late = track(kv.get('a', { timeoutMs: 50 }));
-  const lost = track(kv.get('a', { timeoutMs: 20 }));
+  const longTimeoutRead = track(kv.get('a', { timeoutMs: 50 }));
+  const shortTimeoutRead = track(kv.get('a', { timeoutMs: 20 }));
   assert.equal(clock.timerCount, 1);
   await clock.runUntilIdle();
-  assert.ok(late.value && lost.value);
+  assert.ok(longTimeoutRead.value && shortTimeoutRead.value);
   assert.equal(clock.timerCount, 0);
 });

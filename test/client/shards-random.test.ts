@@ -105,12 +105,12 @@ class RandomRun {
     cluster.shardMapLag = 0;
     if (transport.isUp) transport.down(new EraftError('ERAFT_UNAVAILABLE', 'cut'));
     transport.up();
-    const last = KEYS.map((key) => track(kv.put(key, '')));
+    const finalPuts = KEYS.map((key) => track(kv.put(key, '')));
     await clock.advance(10_000);
     while (this.#delayedFrames.length > 0) this.#deliverDelayedFrame();
     // A scan requests its next page from a promise callback, which the virtual clock does not wait for.
     for (let i = 0; i < 500 && this.scans.some(({ state }) => state === 'pending'); i++) await clock.advance(1);
-    for (const put of last)
+    for (const put of finalPuts)
       assert.equal(put.state, 'fulfilled', `writes must succeed after the network has healed: ${String(put.error)}`);
     assert.deepEqual(
       [this.scans.filter(({ state }) => state === 'pending').length, clock.timerCount],

@@ -133,11 +133,11 @@ test('a group without a quorum does not block requests to other groups', async (
 });
 
 test('the sessions of idle groups are dropped when there are too many', async () => {
-  const names = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
-  const fixture = await createShardedFixture([], ...names);
+  const splitKeys = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
+  const fixture = await createShardedFixture([], ...splitKeys);
   const all = await runUntilSettled(
     fixture,
-    Promise.all(names.map((name) => fixture.kv.put(name, '', { timeoutMs: 60_000 }))),
+    Promise.all(splitKeys.map((key) => fixture.kv.put(key, '', { timeoutMs: 60_000 }))),
   );
   assert.equal(all.state, 'fulfilled', String(all.error));
   fixture.transport.sent.length = 0;

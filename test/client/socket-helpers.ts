@@ -16,9 +16,9 @@ afterEach(async () => {
 });
 
 export async function startFakeNode(id = 1, model = new GroupModel()): Promise<FakeNode> {
-  const server = await FakeNode.listen(id, model);
-  toClose.push(server);
-  return server;
+  const node = await FakeNode.listen(id, model);
+  toClose.push(node);
+  return node;
 }
 
 export async function connect(endpoints: string | string[], options: ClientOptions = {}): Promise<Client> {

@@ -9,15 +9,15 @@ import { WebSocketClient } from '../../ts/client/transport/web-socket.js';
 export const MESSAGE_BYTES_MAX = 4 * 1024 * 1024;
 export const PATH = '/v1/ws';
 
-const open: (() => unknown)[] = [];
+const cleanups: (() => unknown)[] = [];
 
 /** Runs the registered cleanups in reverse order. Pass it to `afterEach`. */
 export async function closeAll(): Promise<void> {
-  for (const close of open.splice(0).reverse()) await close();
+  for (const close of cleanups.splice(0).reverse()) await close();
 }
 
 export function closeLater(close: () => unknown): void {
-  open.push(close);
+  cleanups.push(close);
 }
 
 /** Polls until `condition` is true. Fails after 60 seconds. */
@@ -41,25 +41,25 @@ export function dial(address: string): RecordingClient {
     { address, path: PATH, messageBytesMax: MESSAGE_BYTES_MAX },
     {
       onOpen: () => {
-        dialled.opened = true;
+        connection.opened = true;
       },
-      onMessage: (payload, binary) => dialled.messages.push({ bytes: Buffer.from(payload), binary }),
+      onMessage: (payload, binary) => connection.messages.push({ bytes: Buffer.from(payload), binary }),
       onActivity: () => {
-        dialled.controlFrames += 1;
+        connection.controlFrames += 1;
       },
-      onClosed: (reason) => dialled.closeReasons.push(reason),
+      onClosed: (reason) => connection.closeReasons.push(reason),
     },
   );
-  const dialled: RecordingClient = { client, messages: [], closeReasons: [], controlFrames: 0, opened: false };
-  open.push(() => client.terminate());
-  return dialled;
+  const connection: RecordingClient = { client, messages: [], closeReasons: [], controlFrames: 0, opened: false };
+  cleanups.push(() => client.terminate());
+  return connection;
 }
 
 export async function dialOpen(address: string): Promise<RecordingClient> {
-  const dialled = dial(address);
-  await waitUntil('open', () => dialled.opened || dialled.closeReasons.length > 0);
-  assert.deepEqual(dialled.closeReasons, []);
-  return dialled;
+  const connection = dial(address);
+  await waitUntil('open', () => connection.opened || connection.closeReasons.length > 0);
+  assert.deepEqual(connection.closeReasons, []);
+  return connection;
 }
 
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
@@ -94,31 +94,31 @@ export async function rawServer(
   allowHalfOpen = false,
 ): Promise<RawServer> {
   const server = createServer({ allowHalfOpen }, (socket) => {
-    raw.socket = socket;
+    serverState.socket = socket;
     let responded = false;
     socket.on('error', () => undefined);
     socket.on('close', () => {
-      raw.ended = true;
+      serverState.ended = true;
     });
     socket.on('data', (chunk) => {
-      raw.received = Buffer.concat([raw.received, chunk]);
+      serverState.received = Buffer.concat([serverState.received, chunk]);
       if (responded) return;
-      const text = raw.received.toString('latin1');
+      const text = serverState.received.toString('latin1');
       if (!text.includes('\r\n\r\n')) return;
       responded = true;
       respond(socket, text);
     });
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
-  open.push(() => {
-    raw.socket?.destroy();
+  cleanups.push(() => {
+    serverState.socket?.destroy();
     server.close();
   });
-  const raw: RawServer = {
+  const serverState: RawServer = {
     address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
     received: Buffer.alloc(0),
     ended: false,
     socket: undefined,
   };
-  return raw;
+  return serverState;
 }

@@ -38,26 +38,26 @@ const BAD_HANDSHAKES: readonly [name: string, response: (request: string) => str
 
 for (const [name, response] of BAD_HANDSHAKES) {
   test(`an invalid handshake response fails the connection: ${name}`, async () => {
-    const raw = await rawServer((socket, request) => socket.write(response(request)));
-    const dialled = dial(raw.address);
-    await waitUntil('the connection to close', () => dialled.closeReasons.length === 1);
-    assertGolden(`handshake: ${name}`, dialled.closeReasons[0] ?? '');
-    assert.equal(dialled.opened, false);
-    dialled.client.terminate();
-    await waitUntil('the client to disconnect', () => raw.ended);
+    const server = await rawServer((socket, request) => socket.write(response(request)));
+    const connection = dial(server.address);
+    await waitUntil('the connection to close', () => connection.closeReasons.length === 1);
+    assertGolden(`handshake: ${name}`, connection.closeReasons[0] ?? '');
+    assert.equal(connection.opened, false);
+    connection.client.terminate();
+    await waitUntil('the client to disconnect', () => server.ended);
   });
 }
 
 test('connecting to a plain HTTP server fails with its status code', async () => {
-  const raw = await rawServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
-  await assert.rejects(Client.connect(raw.address, { timeoutMs: 200 }), {
+  const server = await rawServer((socket) => socket.end('HTTP/1.1 404 Not Found\r\n\r\n'));
+  await assert.rejects(Client.connect(server.address, { timeoutMs: 200 }), {
     code: 'ERAFT_UNAVAILABLE',
     message: /\b404\b/,
   });
 });
 
 test('a handshake response and a first frame are parsed when they arrive byte by byte', async () => {
-  const raw = await rawServer(async (socket, request) => {
+  const server = await rawServer(async (socket, request) => {
     const bytes = Buffer.concat([
       Buffer.from(
         upgradeResponse(request)
@@ -71,7 +71,7 @@ test('a handshake response and a first frame are parsed when they arrive byte by
       await new Promise((resolve) => setImmediate(resolve));
     }
   });
-  const { messages } = await dialOpen(raw.address);
+  const { messages } = await dialOpen(server.address);
   await waitUntil('the message', () => messages.length === 1);
   assert.deepEqual(messages, [{ bytes: Buffer.of(7, 8), binary: true }]);
 });
@@ -87,21 +87,21 @@ const INVALID_FRAMES: readonly [name: string, bytes: Buffer, code: number][] = [
 
 for (const [name, bytes, code] of INVALID_FRAMES) {
   test(`a server that ${name} gets a close frame and is disconnected`, async () => {
-    const raw = await rawServer((socket, request) => {
+    const server = await rawServer((socket, request) => {
       socket.write(upgradeResponse(request));
       socket.write(Buffer.concat([Buffer.of(0x82, 1, 9), bytes, Buffer.of(0x82, 1, 10)]));
     });
-    const { closeReasons, messages } = dial(raw.address);
-    await waitUntil('the connection to close', () => closeReasons.length === 1 && raw.ended);
+    const { closeReasons, messages } = dial(server.address);
+    await waitUntil('the connection to close', () => closeReasons.length === 1 && server.ended);
     assertGolden(`server ${name}`, closeReasons[0] ?? '');
     assert.deepEqual(
       messages,
       [{ bytes: Buffer.of(9), binary: true }],
       'only messages before the invalid frame may be delivered',
     );
-    const last = raw.received.subarray(-8);
+    const closeFrame = server.received.subarray(-8);
     assert.deepEqual(
-      last,
+      closeFrame,
       Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff),
       'the client must send a masked close frame',
     );
@@ -109,12 +109,12 @@ for (const [name, bytes, code] of INVALID_FRAMES) {
 }
 
 test('if the server stops reading, queued messages stay intact and pongs do not accumulate', async () => {
-  const raw = await rawServer((socket, request) => {
+  const server = await rawServer((socket, request) => {
     socket.pause();
     socket.write(upgradeResponse(request));
   });
-  const dialled = await dialOpen(raw.address);
-  const { client } = dialled;
+  const connection = await dialOpen(server.address);
+  const { client } = connection;
   const sent: Buffer[] = [];
   for (let i = 0; i < 300; i++) {
     const message = Buffer.alloc(i % 10 === 0 ? 200_000 : 30_000, i);
@@ -124,10 +124,10 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
     if (i % 3 === 0) await new Promise((resolve) => setImmediate(resolve));
   }
   await new Promise((resolve) => setImmediate(resolve));
-  raw.socket?.write(Buffer.concat(Array.from({ length: 10_000 }, () => Buffer.of(0x89, 1, 3))));
-  await waitUntil('the pings', () => dialled.controlFrames === 10_000);
-  const before = raw.received.length;
-  raw.socket?.resume();
+  server.socket?.write(Buffer.concat(Array.from({ length: 10_000 }, () => Buffer.of(0x89, 1, 3))));
+  await waitUntil('the pings', () => connection.controlFrames === 10_000);
+  const before = server.received.length;
+  server.socket?.resume();
   const expected = Buffer.concat(
     sent.map((message) => {
       // The header of a masked binary frame, with a 64-bit or 16-bit length and a masking key of zeros.
@@ -138,28 +138,28 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
       return Buffer.concat([header, message]);
     }),
   );
-  const requestBytes = raw.received.indexOf('\r\n\r\n') + 4;
+  const requestBytes = server.received.indexOf('\r\n\r\n') + 4;
   assert.equal(before, requestBytes);
-  await waitUntil('all queued messages', () => raw.received.length >= requestBytes + expected.length);
-  assert.ok(raw.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
+  await waitUntil('all queued messages', () => server.received.length >= requestBytes + expected.length);
+  assert.ok(server.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
   await new Promise((resolve) => setTimeout(resolve, 20));
-  assert.equal(raw.received.length, requestBytes + expected.length);
+  assert.equal(server.received.length, requestBytes + expected.length);
 });
 
 test('a disconnect without a close frame is reported once', async () => {
-  const raw = await rawServer((socket, request) => socket.end(upgradeResponse(request)));
-  const { closeReasons } = dial(raw.address);
+  const server = await rawServer((socket, request) => socket.end(upgradeResponse(request)));
+  const { closeReasons } = dial(server.address);
   await waitUntil('the connection to close', () => closeReasons.length > 0);
   assert.equal(closeReasons.length, 1);
   assertGolden('server hangs up', closeReasons[0] ?? '');
 });
 
 test('close() destroys the socket if the server never closes its side', async () => {
-  const raw = await rawServer((socket, request) => socket.write(upgradeResponse(request)), true);
-  const { client } = await dialOpen(raw.address);
+  const server = await rawServer((socket, request) => socket.write(upgradeResponse(request)), true);
+  const { client } = await dialOpen(server.address);
   client.close();
   // Writing to a destroyed socket causes a reset, which is how the server notices the disconnect.
-  const pingTimer = setInterval(() => raw.socket?.write('\x89\x00', 'latin1'), 10);
+  const pingTimer = setInterval(() => server.socket?.write('\x89\x00', 'latin1'), 10);
   closeLater(() => clearInterval(pingTimer));
-  await waitUntil('the connection to close', () => raw.ended);
+  await waitUntil('the connection to close', () => server.ended);
 });

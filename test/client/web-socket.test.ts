@@ -96,10 +96,10 @@ async function startUwsEchoServer(): Promise<EchoServer> {
 
 const SERVERS = { ws: startWsEchoServer, 'uWebSockets.js': startUwsEchoServer };
 
-for (const [name, listen] of Object.entries(SERVERS)) {
+for (const [name, startServer] of Object.entries(SERVERS)) {
   describe(`with ${name}`, () => {
     test('messages of all sizes are echoed in order', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { client, messages, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       const sizes = [0, 1, 125, 126, 127, 65_520, 65_535, 65_536, 65_537, 3, 1024 * 1024, 5, MESSAGE_BYTES_MAX, 0];
       const sent = sizes.map((bytes, i) => Buffer.alloc(bytes, i + 1));
@@ -112,7 +112,7 @@ for (const [name, listen] of Object.entries(SERVERS)) {
     });
 
     test('many small messages sent over many turns are echoed intact', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { client, messages, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       const scratch = Buffer.alloc(40);
       for (let i = 0; i < 20_000; i++) {
@@ -129,18 +129,18 @@ for (const [name, listen] of Object.entries(SERVERS)) {
     });
 
     test('the client responds to pings and receives pongs', async () => {
-      const echo = await listen();
-      const dialled = await dialOpen(`127.0.0.1:${echo.port}`);
+      const echo = await startServer();
+      const connection = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.pingAll();
       await waitUntil('a pong', () => echo.pongs === 1);
-      assert.equal(dialled.controlFrames, 1);
-      dialled.client.ping();
-      await waitUntil('a pong at the client', () => dialled.controlFrames === 2);
+      assert.equal(connection.controlFrames, 1);
+      connection.client.ping();
+      await waitUntil('a pong at the client', () => connection.controlFrames === 2);
       assert.equal(echo.pings, 1);
     });
 
     test('when the server closes, the client reports the close code', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.closeWith(1001);
       await waitUntil('the connection to close', () => closeReasons.length === 1);
@@ -149,7 +149,7 @@ for (const [name, listen] of Object.entries(SERVERS)) {
     });
 
     test('close() sends code 1000 and emits no local close event', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { client, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.send(Buffer.from('the last word'));
       client.close();
@@ -159,7 +159,7 @@ for (const [name, listen] of Object.entries(SERVERS)) {
     });
 
     test('terminate() disconnects without a close frame', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { client, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.terminate();
       await waitUntil('the connection to close', () => echo.closeCodes.length === 1);
@@ -167,7 +167,7 @@ for (const [name, listen] of Object.entries(SERVERS)) {
     });
 
     test('the client connects to a host name with several addresses', async () => {
-      const echo = await listen();
+      const echo = await startServer();
       const { client, messages } = await dialOpen(`localhost:${echo.port}`);
       client.send(Buffer.from('hello'));
       await waitUntil('an echo', () => messages.length === 1);
@@ -186,16 +186,16 @@ test('a fragmented message is delivered whole', async () => {
     socket.send('text');
   });
   await once(server, 'listening');
-  const dialled = await dialOpen(`127.0.0.1:${(server.address() as AddressInfo).port}`);
-  await waitUntil('both', () => dialled.messages.length === 2);
+  const connection = await dialOpen(`127.0.0.1:${(server.address() as AddressInfo).port}`);
+  await waitUntil('both', () => connection.messages.length === 2);
   assert.deepEqual(
-    dialled.messages.map(({ bytes, binary }) => [bytes.toString(), binary]),
+    connection.messages.map(({ bytes, binary }) => [bytes.toString(), binary]),
     [
       ['abc', true],
       ['text', false],
     ],
   );
-  assert.equal(dialled.controlFrames, 1);
+  assert.equal(connection.controlFrames, 1);
 });
 
 test('messages that are sent synchronously share one socket write', async (t) => {

@@ -55,9 +55,9 @@ test(
       assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
-      const clock = await waitForFinding('clock-skew', 'summary', 1, 10);
-      assertGolden('clock-skew', clock.summary);
-      assert.ok(clock.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
+      const clockSkew = await waitForFinding('clock-skew', 'summary', 1, 10);
+      assertGolden('clock-skew', clockSkew.summary);
+      assert.ok(clockSkew.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
       await cluster.waitForMembership();
       await client.cluster.lead(2);
       cluster.setDiskFault(3, 'stall', true);

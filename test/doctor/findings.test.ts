@@ -17,7 +17,7 @@ const VITALS: Vitals = {
 /**
  * Returns the status of a healthy cluster of three nodes, led by node 3. The nth argument overrides fields of node n.
  */
-function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
+function clusterStatus(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
   const nodes = [1, 2, 3].map((id): NodeStatus => {
     return {
       id,
@@ -32,16 +32,16 @@ function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
   return { clusterId: 'c', leader: 3, nodes };
 }
 
-const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(cluster(...nodeOverrides));
+const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(clusterStatus(...nodeOverrides));
 const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
 /** Returns the status fields of a node that is not connected to node 1. */
 const peer = (overrides: object) => ({
   peers: [{ id: 1, address: '127.0.0.1:2', connected: false, directoryId: null, ...overrides }],
 });
-const tls = (days: number, overrides = {}) => ({
+const tls = (daysUntilExpiry: number, overrides = {}) => ({
   tls: {
     name: '',
-    expiresAt: new Date(days * 86_400_000).toISOString(),
+    expiresAt: new Date(daysUntilExpiry * 86_400_000).toISOString(),
     optional: false,
     plainConnections: 0,
     ...overrides,
@@ -50,7 +50,7 @@ const tls = (days: number, overrides = {}) => ({
 /** Diagnoses a cluster with one shard that, unless overridden, is on all three nodes and is led by node 1. */
 const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partial<NodeStatus>[]) =>
   diagnose({
-    ...cluster(...nodeOverrides),
+    ...clusterStatus(...nodeOverrides),
     shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...overrides }],
   });
 const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
@@ -72,12 +72,12 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical no-response', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
   [
     'critical not-formed node-unreachable',
-    diagnose({ ...cluster(UNREACHABLE, { role: 'uninitialized' }), clusterId: '' }),
+    diagnose({ ...clusterStatus(UNREACHABLE, { role: 'uninitialized' }), clusterId: '' }),
   ],
   ['critical no-quorum node-unreachable node-unhealthy', diagnoseWith(UNREACHABLE, { role: 'failed' })],
   [
     'warning node-unreachable node-unreachable few-voters',
-    diagnose({ ...cluster(UNREACHABLE, UNREACHABLE), learners: [1, 2] }),
+    diagnose({ ...clusterStatus(UNREACHABLE, UNREACHABLE), learners: [1, 2] }),
   ],
   ['critical no-leader node-unreachable', diagnoseShard({}, UNREACHABLE)],
   ['critical shards-down node-unreachable', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
@@ -97,7 +97,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical auth-partial', diagnoseWith({ auth: true })],
   ['ok', diagnoseWith({ auth: true }, { auth: true }, { address: '' })],
   ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
-  ['critical tls-failed', diagnose(cluster(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
+  ['critical tls-failed', diagnose(clusterStatus(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
@@ -109,11 +109,14 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   [
     'warning address-wrong endpoint-unreachable',
     diagnose(
-      cluster(),
+      clusterStatus(),
       ['127.0.0.1:1', 'x:1'].map((address) => ({ address, failure: 'no' })),
     ),
   ],
-  ['critical other-cluster', diagnose(cluster(), [{ address: 'x:1', status: { ...cluster(), clusterId: 'd' } }])],
+  [
+    'critical other-cluster',
+    diagnose(clusterStatus(), [{ address: 'x:1', status: { ...clusterStatus(), clusterId: 'd' } }]),
+  ],
   ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
   [
     'warning certificate-expiry certificate-reload-failed tls-partial',
@@ -139,8 +142,8 @@ test('a trend point sums the rates of all nodes, except a node that has restarte
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
   const point = computeTrendPoint(
     0,
-    cluster({}, {}, busy).nodes,
-    cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).nodes,
+    clusterStatus({}, {}, busy).nodes,
+    clusterStatus(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).nodes,
   );
   assert.deepEqual(
     [point.writesPerSecond, point.readsPerSecond, point.writeMsP50, point.writeMsP99],
@@ -151,7 +154,7 @@ test('a trend point sums the rates of all nodes, except a node that has restarte
 test('the trend keeps one hour of points, and stays ordered when the clock is set back', () => {
   let points: readonly TrendPoint[] = [];
   const add = (seconds: number): void => {
-    points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], cluster().nodes)]);
+    points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], clusterStatus().nodes)]);
   };
   for (let seconds = 0; seconds <= 7_200; seconds += 5) add(seconds);
   assert.equal(points.length, 721);

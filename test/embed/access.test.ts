@@ -22,7 +22,7 @@ const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 const CLUSTER_PATHS = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
 
 /** The test user's permissions: read and write under `mine/`, and read under `ours/`. */
-function may(permission: Permission): boolean {
+function isPermitted(permission: Permission): boolean {
   if (!('keys' in permission)) return false;
   const [first = '', end = ''] = [permission.keys.first, permission.keys.end].map((key) =>
     Buffer.from(key).toString('latin1'),
@@ -49,7 +49,7 @@ storeTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and joi
 
 storeTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {
   const port = await freePort();
-  const store = await open({ shared: true }, { access: () => ({ name: 'Ada', permits: may }) });
+  const store = await open({ shared: true }, { access: () => ({ name: 'Ada', permits: isPermitted }) });
   await store.put('ours/a', '1');
   await using client = await Client.connect((await store.serve({ listen: `127.0.0.1:${port}` })).address);
   const ipcClient = await open({ shared: true });
@@ -107,7 +107,7 @@ for (const server of HTTP_BACKENDS) {
     async (open) => {
       const port = await freePort();
       const access: AccessPolicy = (_, credentials) =>
-        credentials?.secret === 'a:b' ? { name: credentials.user, permits: may } : undefined;
+        credentials?.secret === 'a:b' ? { name: credentials.user, permits: isPermitted } : undefined;
       await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
       assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
       const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });

@@ -23,18 +23,18 @@ async function commitUnknownEntry(dir: string): Promise<number> {
   const store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
   await store.put('a', '1');
   await store.close();
-  const fixture = await StorageDriver.open({ dir });
-  const { storage } = fixture;
+  const driver = await StorageDriver.open({ dir });
+  const { storage } = driver;
   const group = storage.recoveredGroups()[0];
   assert.ok(group);
-  const slab = new Uint8Array(recordBytes(0));
+  const record = new Uint8Array(recordBytes(0));
   const index = group.lastIndex + 1;
-  storage.log.sealRecord(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, fixture.nextRevision, 0);
+  storage.log.sealRecord(record, 0, record.length, UNKNOWN_KIND, GROUP, index, group.term, 0, driver.nextRevision, 0);
   // Group, term, vote and commit index.
-  const states = new Float64Array([GROUP, group.term, group.vote, index]);
-  const walSequence = storage.log.submit(slab, 0, slab.length, states, 1);
-  await fixture.waitUntil(() => storage.poll().durableSeq >= walSequence);
-  await fixture.close();
+  const hardStates = new Float64Array([GROUP, group.term, group.vote, index]);
+  const walSequence = storage.log.submit(record, 0, record.length, hardStates, 1);
+  await driver.waitUntil(() => storage.poll().durableSeq >= walSequence);
+  await driver.close();
   return index;
 }
 

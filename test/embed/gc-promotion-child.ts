@@ -10,7 +10,7 @@ const collectGarbage = globalThis.gc as unknown as (youngGenerationOnly?: true) 
 const ROUNDS = 500;
 const CALLERS = 50;
 const TRIES_MAX = 10;
-const OLD_BYTES_MAX = Number(process.argv[3]);
+const PROMOTED_BYTES_MAX = Number(process.argv[3]);
 
 const oldSpaceBytes = (): number =>
   getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
@@ -19,7 +19,7 @@ const oldSpaceBytes = (): number =>
  * Runs `call` repeatedly. Callers wait for different numbers of event-loop turns, depending on `turnOffset`, so that
  * several requests are always in flight.
  */
-async function caller(call: () => Promise<unknown>, turnOffset: number): Promise<void> {
+async function runCaller(call: () => Promise<unknown>, turnOffset: number): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
     for (let turns = (turnOffset + round) % 4; turns > 0; turns--) await setImmediate();
     await call();
@@ -32,10 +32,10 @@ async function caller(call: () => Promise<unknown>, turnOffset: number): Promise
  */
 async function promotedBytesPerCall(call: () => Promise<unknown>): Promise<number> {
   let minBytes = Number.POSITIVE_INFINITY;
-  for (let i = 0; i < TRIES_MAX && minBytes >= OLD_BYTES_MAX; i++) {
+  for (let i = 0; i < TRIES_MAX && minBytes >= PROMOTED_BYTES_MAX; i++) {
     collectGarbage();
     const before = oldSpaceBytes();
-    await Promise.all(Array.from({ length: CALLERS }, (_, i) => caller(call, i)));
+    await Promise.all(Array.from({ length: CALLERS }, (_, i) => runCaller(call, i)));
     collectGarbage(true);
     collectGarbage(true); // An object that survives two young-generation collections is promoted.
     minBytes = Math.min(minBytes, (oldSpaceBytes() - before) / (ROUNDS * CALLERS));

@@ -39,22 +39,25 @@ describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
       let acknowledged = 0;
       for (let round = 1; round <= 3; round += 1) {
         const child = new StoreChildProcess('writes', dir);
-        let seen = 0;
+        let acknowledgedInRound = 0;
         for await (const line of child.lines()) {
-          seen = Number(line);
-          if (seen === 200) child.kill();
+          acknowledgedInRound = Number(line);
+          if (acknowledgedInRound === 200) child.kill();
         }
         assert.equal((await child.exit()).signal, 'SIGKILL');
-        assert.ok(seen >= 200);
-        acknowledged += seen;
+        assert.ok(acknowledgedInRound >= 200);
+        acknowledged += acknowledgedInRound;
         await using store = await Store.open({ dir });
         const kv = store.as('utf8', 'utf8');
-        for (let n = 1; n <= seen; n += 1) assert.equal(await kv.get(`k${n}`), `v${n}`);
+        for (let n = 1; n <= acknowledgedInRound; n += 1) assert.equal(await kv.get(`k${n}`), `v${n}`);
         // The write that was in flight at each kill may or may not have been applied.
         const count = Number(await kv.get('count'));
         assert.ok(count >= acknowledged && count <= acknowledged + round, `${count} of ${acknowledged}`);
-        const log = (await kv.get('log'))?.length ?? 0;
-        assert.ok(log >= acknowledged && log <= acknowledged + round, `${log} of ${acknowledged}`);
+        const appendCount = (await kv.get('log'))?.length ?? 0;
+        assert.ok(
+          appendCount >= acknowledged && appendCount <= acknowledged + round,
+          `${appendCount} of ${acknowledged}`,
+        );
       }
     }));
 

@@ -80,10 +80,10 @@ test(
 test('during many rapid splits, every shard keeps its three replicas', { timeout: 120_000 }, () =>
   withTempDir(async (dir) => {
     const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
-    await using nodeSet = new StoreCluster(dir, { 1: await address(), 2: await address(), 3: await address() });
-    await nodeSet.open(1, 2, 3);
+    await using stores = new StoreCluster(dir, { 1: await address(), 2: await address(), 3: await address() });
+    await stores.open(1, 2, 3);
     for (let key = 100; key < 200; key++) {
-      const { shards } = await nodeSet.store(1).cluster.split(`${key}`, { timeoutMs: 60_000 });
+      const { shards } = await stores.store(1).cluster.split(`${key}`, { timeoutMs: 60_000 });
       assert.deepEqual(
         shards.filter(({ nodes }) => nodes.length < 3),
         [],

@@ -47,11 +47,11 @@ for (const [description, start] of Object.entries(OWNER_EXITS)) {
       const lock = await store.lock('lock', { ttlMs: 60_000 });
       const nextLock = store.lock('lock', { ttlMs: 60_000 });
       const changes = store.as('utf8', 'utf8').watch({ key: 'n' });
-      const seen: number[] = [];
+      const watchedValues: number[] = [];
       const watch = async (): Promise<void> => {
         for await (const change of changes) {
           if (change.type !== 'put') return;
-          if (seen.push(Number(change.value)) === 200) stop();
+          if (watchedValues.push(Number(change.value)) === 200) stop();
         }
       };
       const returnedValues: number[] = [];
@@ -65,7 +65,7 @@ for (const [description, start] of Object.entries(OWNER_EXITS)) {
       const writing = Promise.all(Array.from({ length: WRITERS }, (_, i) => write(i)));
       await Promise.all([watch(), writing.then(() => store.delete('n')), exit]);
       const expected = returnedValues.map((_, i) => i + 1);
-      assert.deepEqual([returnedValues.sort((a, b) => a - b), seen], [expected, expected]);
+      assert.deepEqual([returnedValues.sort((a, b) => a - b), watchedValues], [expected, expected]);
       assert.deepEqual([lock.lost.aborted, (await store.holder('lock'))?.token], [false, lock.token]);
       await lock.release();
       assert.ok((await nextLock).token > lock.token);

@@ -32,17 +32,17 @@ test(
   () =>
     withTempDir(async (root) => {
       const dir = join(root, 'data');
-      const old = await Store.open({ dir });
-      await old.put('k', 'v');
-      const { featureLevel: before = 0 } = await old.status();
-      await old.close();
-      const next = await importNextVersion(root);
-      const store = await next.Store.open({ dir });
+      const oldStore = await Store.open({ dir });
+      await oldStore.put('k', 'v');
+      const { featureLevel: oldLevel = 0 } = await oldStore.status();
+      await oldStore.close();
+      const nextVersion = await importNextVersion(root);
+      const store = await nextVersion.Store.open({ dir });
       assert.equal(await store.as('utf8', 'utf8').get('k'), 'v');
-      await waitForLevelAbove(before, store);
+      await waitForLevelAbove(oldLevel, store);
       await store.close();
       await assert.rejects(Store.open({ dir }), versionError);
-      await (await next.Store.open({ dir })).close();
+      await (await nextVersion.Store.open({ dir })).close();
     }),
 );
 
@@ -51,7 +51,7 @@ test(
   { timeout: TEST_TIMEOUT_MS },
   () =>
     withTempDir(async (root) => {
-      const next = await importNextVersion(root);
+      const nextVersion = await importNextVersion(root);
       const ids = [1, 2, 3];
       const peers = Object.fromEntries(
         await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const)),
@@ -62,16 +62,16 @@ test(
       const levelOf = async (id: number) => (await stores.get(id)?.status())?.featureLevel ?? 0;
       try {
         await stores.get(1)?.increment('n');
-        const before = await levelOf(1);
+        const oldLevel = await levelOf(1);
         for (const id of ids) {
-          assert.equal(await levelOf(id), before);
+          assert.equal(await levelOf(id), oldLevel);
           await stores.get(id)?.close();
-          const store = await open(next, id);
+          const store = await open(nextVersion, id);
           stores.set(id, store);
           await store.ready();
           await store.increment('n');
         }
-        for (const store of stores.values()) await waitForLevelAbove(before, store);
+        for (const store of stores.values()) await waitForLevelAbove(oldLevel, store);
         assert.equal(await stores.get(1)?.as('utf8', 'utf8').get('n'), '4');
         await stores.get(2)?.close();
         await assert.rejects(open({ Store }, 2), versionError);

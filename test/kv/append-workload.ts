@@ -5,7 +5,7 @@ import { appendFrame, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, type Simulation } from '../support/simulated/simulation.js';
 
 export interface Operation {
-  readonly request: number;
+  readonly requestId: number;
   readonly token: string | null; // Null for a read.
   readonly invokedAt: number;
   /** Infinity unless the operation has succeeded. */
@@ -36,7 +36,7 @@ export class AppendClient {
     const now = this.#sim.time.now();
     const inFlight = this.#inFlight;
     if (inFlight !== null) {
-      const response = this.client.responses.get(inFlight.request);
+      const response = this.client.responses.get(inFlight.requestId);
       if (response === undefined && now - inFlight.invokedAt < 3_000) return;
       this.#inFlight = null;
       if (response?.kind === 'written' || response?.kind === 'values') {
@@ -52,9 +52,9 @@ export class AppendClient {
     const token = this.#sim.random() < 0.5 ? `${this.#name}${this.operations.length};` : null;
     const frame =
       token === null ? readFrame(['log'], { deadlineMs: 1_000 }) : appendFrame('log', token, { deadlineMs: 1_000 });
-    const request = this.client.send(nodeId, frame);
+    const requestId = this.client.send(nodeId, frame);
     this.#inFlight = {
-      request,
+      requestId,
       token,
       invokedAt: now,
       returnedAt: Number.POSITIVE_INFINITY,

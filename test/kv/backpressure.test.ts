@@ -13,7 +13,7 @@ import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 const UNBOUNDED = new Uint8Array(0);
 
 /** A client connection with a controllable send capacity. */
-class Client {
+class BackpressureClient {
   alive = true;
   /** The connection has no send capacity once this many response bytes are unread. */
   unreadBytesMax = Number.POSITIVE_INFINITY;
@@ -24,7 +24,7 @@ class Client {
   onlySmallResponses = false;
   readonly responses: string[] = [];
   /** The total size of the responses received. They all count as unread. */
-  bytes = 0;
+  unreadBytes = 0;
   readSnapshotId = 0;
   readonly #sim: Simulation;
   readonly #nodeId: number;
@@ -36,14 +36,14 @@ class Client {
   }
 
   get sendCapacity(): SendCapacity {
-    if (this.bytes >= this.unreadBytesMax) return 'none';
+    if (this.unreadBytes >= this.unreadBytesMax) return 'none';
     return this.onlySmallResponses ? 'small' : 'any';
   }
 
   reply(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
     if (kind === FRAME.leader) return; // A leader hint is not a response.
-    this.bytes += frame.length;
+    this.unreadBytes += frame.length;
     if (kind === FRAME.scanPage) {
       this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshot;
       this.responses.push('page');
@@ -67,16 +67,16 @@ test('a client that does not read large responses is throttled, and other client
   const leader = sim.waitForLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
-  const heavyClient = new Client(sim, leader);
-  const lightClient = new Client(sim, leader);
+  const heavyClient = new BackpressureClient(sim, leader);
+  const lightClient = new BackpressureClient(sim, leader);
   heavyClient.unreadBytesMax = 8 * LIMITS.valueBytesMax;
   for (let n = 0; n < 64; n += 1) heavyClient.send(readFrame(['large', 'large', 'large']));
   lightClient.send(readFrame(['large']));
   assert.deepEqual(await lightClient.waitForResponses(), ['values']);
   sim.run(500);
   assert.ok(
-    heavyClient.bytes >= heavyClient.unreadBytesMax && heavyClient.bytes < 2 * heavyClient.unreadBytesMax,
-    `${heavyClient.bytes} bytes unread`,
+    heavyClient.unreadBytes >= heavyClient.unreadBytesMax && heavyClient.unreadBytes < 2 * heavyClient.unreadBytesMax,
+    `${heavyClient.unreadBytes} bytes unread`,
   );
   heavyClient.unreadBytesMax = Number.POSITIVE_INFINITY;
   sim.kvNode(leader).service.resumeReads();
@@ -92,17 +92,17 @@ test('when response memory is exhausted, small responses are still sent and larg
     { key: 'small', value: 'x' },
   ];
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
-  const client = new Client(sim, leader);
+  const client = new BackpressureClient(sim, leader);
   client.onlySmallResponses = true;
   client.send(readFrame(['large']));
   for (let n = 0; n < 3; n += 1) client.send(readFrame(['small']));
   await client.waitForResponses(3);
   sim.run(500);
-  assert.deepEqual([client.responses.length, client.bytes < 1_000], [3, true]);
+  assert.deepEqual([client.responses.length, client.unreadBytes < 1_000], [3, true]);
   client.onlySmallResponses = false;
   sim.kvNode(leader).service.resumeReads();
   assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
-  assert.ok(client.bytes > LIMITS.valueBytesMax);
+  assert.ok(client.unreadBytes > LIMITS.valueBytesMax);
 });
 
 test('small responses are not delayed by a blocked or an earlier large response', async () => {
@@ -113,7 +113,7 @@ test('small responses are not delayed by a blocked or an earlier large response'
     { key: 'small', value: 'x' },
   ];
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
-  const client = new Client(sim, leader);
+  const client = new BackpressureClient(sim, leader);
   client.send(readFrame(['large']));
   await client.waitForResponses();
   client.onlySmallResponses = true;
@@ -127,12 +127,12 @@ test('when only small responses fit, large responses from the read threads wait 
   const leader = sim.waitForLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
-  const client = new Client(sim, leader);
+  const client = new BackpressureClient(sim, leader);
   client.onlySmallResponses = true;
   const keys = Array.from({ length: 9 }, () => 'large'); // Too many keys for a synchronous read.
   for (let n = 0; n < 10; n += 1) client.send(readFrame(keys));
   sim.run(1_000);
-  assert.equal(client.bytes, 0);
+  assert.equal(client.unreadBytes, 0);
   client.onlySmallResponses = false;
   sim.kvNode(leader).service.resumeReads();
   assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
@@ -141,24 +141,24 @@ test('when only small responses fit, large responses from the read threads wait 
 test('a read blocked by backpressure times out at its deadline, and is dropped if its client disconnects', async () => {
   await using sim = await Simulation.start({ seed: 302 });
   const leader = sim.waitForLeader();
-  const slow = new Client(sim, leader);
-  slow.unreadBytesMax = 0;
-  slow.send(readFrame(['a'], { deadlineMs: 200 }));
-  assert.deepEqual(await slow.waitForResponses(), ['ERAFT_READ_TIMEOUT']);
-  slow.send(readFrame(['a'], { deadlineMs: 200 }));
+  const slowClient = new BackpressureClient(sim, leader);
+  slowClient.unreadBytesMax = 0;
+  slowClient.send(readFrame(['a'], { deadlineMs: 200 }));
+  assert.deepEqual(await slowClient.waitForResponses(), ['ERAFT_READ_TIMEOUT']);
+  slowClient.send(readFrame(['a'], { deadlineMs: 200 }));
   sim.run(100);
-  slow.alive = false;
+  slowClient.alive = false;
   sim.run(1_000);
-  assert.equal(slow.responses.length, 1);
+  assert.equal(slowClient.responses.length, 1);
   assert.equal(sim.kvNode(leader).metrics().readsWaiting, 0);
 });
 
 test('reads blocked by their own backpressure or minRevision do not use the read slots of other clients', async () => {
   await using sim = await Simulation.start({ seed: 305, options: { limits: { readFramesMax: 4 } } });
   const leader = sim.waitForLeader();
-  const lightClient = new Client(sim, leader);
+  const lightClient = new BackpressureClient(sim, leader);
   for (const options of [{}, { stale: true, minRevision: 1_000_000 }]) {
-    const blockedClient = new Client(sim, leader);
+    const blockedClient = new BackpressureClient(sim, leader);
     blockedClient.unreadBytesMax = options.stale === true ? Number.POSITIVE_INFINITY : 0;
     for (let n = 0; n < 5; n += 1) {
       blockedClient.send(readFrame(['a'], { deadlineMs: 60_000, ...options }));
@@ -180,7 +180,11 @@ test('a client with 500 queued scans does not starve the reads and scans of othe
     ...{ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.none },
     ...{ first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 },
   });
-  const [heavyClient, reader, scanner] = [new Client(sim, leader), new Client(sim, leader), new Client(sim, leader)];
+  const [heavyClient, reader, scanner] = [
+    new BackpressureClient(sim, leader),
+    new BackpressureClient(sim, leader),
+    new BackpressureClient(sim, leader),
+  ];
   for (let n = 0; n < 500; n += 1) heavyClient.send(scan);
   reader.send(readFrame(['a']));
   scanner.send(scan);
@@ -194,7 +198,7 @@ test('reads that wait for a quorum share a bounded number of ReadIndex rounds', 
   await using sim = await Simulation.start({ seed: 304 });
   const leader = sim.waitForLeader();
   sim.run(1_000);
-  const client = new Client(sim, leader);
+  const client = new BackpressureClient(sim, leader);
   const before = sim.kvNode(leader).metrics().readIndexRounds;
   sim.hub.partition(...sim.ids.map((id) => [id]));
   for (let n = 0; n < 300; n += 1) {
@@ -215,7 +219,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
   const range = { first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
   const openScan = { minRevision: 0, snapshot: SNAPSHOT.open, ...range };
-  const followerClient = new Client(sim, follower);
+  const followerClient = new BackpressureClient(sim, follower);
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
   assert.deepEqual(await followerClient.waitForResponses(), ['page', 'page']);
@@ -227,7 +231,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   followerClient.alive = false;
   sim.run(1_000);
   assert.equal(sim.kvNode(leader).metrics().storage?.storeReadSnapshots, 0);
-  const localClient = new Client(sim, leader);
+  const localClient = new BackpressureClient(sim, leader);
   localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
   localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
   assert.deepEqual(await localClient.waitForResponses(), ['page', 'page']);
@@ -242,11 +246,11 @@ for (const role of ['leader', 'follower'] as const) {
     assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
     const range = { first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
     const openScan = encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.open, ...range });
-    const leakyClient = new Client(sim, nodeId);
+    const leakyClient = new BackpressureClient(sim, nodeId);
     for (let n = 0; n < 4; n += 1) leakyClient.send(openScan);
     const overloaded = 'ERAFT_OVERLOADED';
     assert.deepEqual([...(await leakyClient.waitForResponses())].sort(), [overloaded, overloaded, 'page', 'page']);
-    const other = new Client(sim, nodeId);
+    const other = new BackpressureClient(sim, nodeId);
     other.send(openScan);
     assert.deepEqual(await other.waitForResponses(), ['page']);
     sim.run(60_000); // The read snapshots are idle, but their clients are still connected.
@@ -256,7 +260,7 @@ for (const role of ['leader', 'follower'] as const) {
     }
     leakyClient.alive = false;
     sim.run(1_000);
-    const newClient = new Client(sim, nodeId);
+    const newClient = new BackpressureClient(sim, nodeId);
     newClient.send(openScan);
     assert.deepEqual(await newClient.waitForResponses(), ['page']);
     assert.equal(sim.kvNode(leader).metrics().storage?.storeReadSnapshots, 2);
@@ -269,7 +273,7 @@ test('large forwarded responses are throttled by the peer connection, and none i
   const value = new Uint8Array(LIMITS.valueBytesMax);
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
   sim.hub.faultModel = () => ({ delays: [50], inOrder: true });
-  const client = new Client(sim, sim.ids.find((id) => id !== leader) ?? 0);
+  const client = new BackpressureClient(sim, sim.ids.find((id) => id !== leader) ?? 0);
   for (let n = 0; n < 128; n += 1) client.send(readFrame(['large']));
   assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
 });

@@ -29,7 +29,7 @@ export async function sendRequest(
   return response;
 }
 
-interface BackupPartRequest {
+interface ChunkRequest {
   readonly backupId: number;
   readonly chunkIndex: number;
   /** The node that creates the backup. Default: the node that receives the request. */
@@ -37,10 +37,10 @@ interface BackupPartRequest {
 }
 
 /** Requests one chunk of a backup. Returns its bytes, or the error code. */
-export async function part(
+export async function requestChunk(
   sim: Simulation,
   nodeId: number,
-  request: BackupPartRequest,
+  request: ChunkRequest,
   connection?: { alive: boolean },
 ): Promise<Buffer | string> {
   const response = await sendRequest(sim, nodeId, encodeBackupRequest({ node: 0, ...request }), connection);
@@ -53,22 +53,22 @@ export async function part(
  *
  * @param afterEachChunk - Called after each chunk, with the chunks received so far.
  */
-export async function backup(
+export async function downloadBackup(
   sim: Simulation,
   nodeId: number,
-  id: number,
-  afterEachPart: (parts: readonly Buffer[]) => Promise<void> = async () => {},
+  backupId: number,
+  afterEachChunk: (chunks: readonly Buffer[]) => Promise<void> = async () => {},
 ): Promise<Buffer | string> {
-  const parts: Buffer[] = [];
-  for (let partIndex = 0; ; partIndex++) {
-    const bytes = await part(sim, nodeId, { backupId: id, chunkIndex: partIndex });
+  const chunks: Buffer[] = [];
+  for (let chunkIndex = 0; ; chunkIndex++) {
+    const bytes = await requestChunk(sim, nodeId, { backupId, chunkIndex });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
-      partIndex -= 1; // Retry the same chunk.
+      chunkIndex -= 1; // Retry the same chunk.
       continue;
     }
     if (typeof bytes === 'string') return bytes;
-    if (bytes.length === 0) return Buffer.concat(parts);
-    parts.push(bytes);
-    await afterEachPart(parts);
+    if (bytes.length === 0) return Buffer.concat(chunks);
+    chunks.push(bytes);
+    await afterEachChunk(chunks);
   }
 }

@@ -16,7 +16,7 @@ import { frameBody } from '../../ts/proto/frame.js';
 import { inspectFiles } from '../../ts/storage/offline-tools.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { part, sendRequest } from './backup-client.js';
+import { requestChunk, sendRequest } from './backup-client.js';
 
 /** Returns the revision that a backup file contains, or 0 if the file is not a snapshot. */
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
@@ -43,17 +43,23 @@ test('a backup from a follower includes every acknowledged write, and other node
       sim.kvNode(follower).service.status().revision < revision,
       'the follower must not have applied the write yet',
     );
-    const firstPart = await part(sim, follower, { backupId: 7 + i, chunkIndex: 0 });
-    assert.ok(firstPart instanceof Buffer, String(firstPart));
-    assert.equal(await snapshotRevision(firstPart), revision);
+    const firstChunk = await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 0 });
+    assert.ok(firstChunk instanceof Buffer, String(firstChunk));
+    assert.equal(await snapshotRevision(firstChunk), revision);
     // Simulates a client that lost the response with its connection, and retries through another node.
-    assert.deepEqual(await part(sim, otherFollower, { backupId: 7 + i, chunkIndex: 0, node: follower }), firstPart);
-    assert.deepEqual(await part(sim, leader, { backupId: 7 + i, chunkIndex: 1, node: follower }), Buffer.alloc(0));
     assert.deepEqual(
-      await part(sim, leader, { backupId: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
+      await requestChunk(sim, otherFollower, { backupId: 7 + i, chunkIndex: 0, node: follower }),
+      firstChunk,
+    );
+    assert.deepEqual(
+      await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: 1, node: follower }),
       Buffer.alloc(0),
     );
-    assert.equal(await part(sim, follower, { backupId: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
+    assert.deepEqual(
+      await requestChunk(sim, leader, { backupId: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }),
+      Buffer.alloc(0),
+    );
+    assert.equal(await requestChunk(sim, follower, { backupId: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });
 
@@ -62,10 +68,10 @@ test('a fully read backup does not count toward the limit on concurrent backups'
   const leader = sim.waitForLeader();
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   for (let backupId = 1; backupId <= 12; backupId++) {
-    for (const partIndex of [0, 1]) {
-      const bytes = await part(sim, leader, { backupId, chunkIndex: partIndex });
+    for (const chunkIndex of [0, 1]) {
+      const bytes = await requestChunk(sim, leader, { backupId, chunkIndex });
       assert.ok(bytes instanceof Buffer, `backup ${backupId}: ${bytes}`);
-      assert.equal(bytes.length === 0, partIndex === 1);
+      assert.equal(bytes.length === 0, chunkIndex === 1);
     }
   }
 });
@@ -76,14 +82,14 @@ test('when a reader disconnects, its backup slot is available to a new backup', 
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   const readers = Array.from({ length: 9 }, () => ({ alive: true }));
   const startBackup = (backupId: number): Promise<Buffer | string> =>
-    part(sim, leader, { backupId, chunkIndex: 0 }, readers[backupId - 1]);
-  for (let backup = 1; backup <= 8; backup++) assert.ok((await startBackup(backup)) instanceof Buffer);
+    requestChunk(sim, leader, { backupId, chunkIndex: 0 }, readers[backupId - 1]);
+  for (let backupId = 1; backupId <= 8; backupId++) assert.ok((await startBackup(backupId)) instanceof Buffer);
   assert.equal(await startBackup(9), 'ERAFT_OVERLOADED');
   for (const reader of readers.slice(2, 4)) reader.alive = false;
   assert.ok((await startBackup(9)) instanceof Buffer);
-  assert.equal(await part(sim, leader, { backupId: 3, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
+  assert.equal(await requestChunk(sim, leader, { backupId: 3, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
   assert.ok(
-    (await part(sim, leader, { backupId: 1, chunkIndex: 1 })) instanceof Buffer,
+    (await requestChunk(sim, leader, { backupId: 1, chunkIndex: 1 })) instanceof Buffer,
     'the backup of a connected reader must stay readable',
   );
 });
@@ -93,11 +99,12 @@ test('when a stalled reader holds all backup slots, its idle backups are evicted
   const leader = sim.waitForLeader();
   assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   const stalledReader = { alive: true };
-  for (let backupId = 1; backupId <= 8; backupId++) await part(sim, leader, { backupId, chunkIndex: 0 }, stalledReader);
-  assert.equal(await part(sim, leader, { backupId: 9, chunkIndex: 0 }), 'ERAFT_OVERLOADED');
+  for (let backupId = 1; backupId <= 8; backupId++)
+    await requestChunk(sim, leader, { backupId, chunkIndex: 0 }, stalledReader);
+  assert.equal(await requestChunk(sim, leader, { backupId: 9, chunkIndex: 0 }), 'ERAFT_OVERLOADED');
   sim.run(2_100);
-  assert.ok((await part(sim, leader, { backupId: 9, chunkIndex: 0 })) instanceof Buffer);
-  assert.equal(await part(sim, leader, { backupId: 2, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
+  assert.ok((await requestChunk(sim, leader, { backupId: 9, chunkIndex: 0 })) instanceof Buffer);
+  assert.equal(await requestChunk(sim, leader, { backupId: 2, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
 });
 
 test('a compaction request makes a snapshot on each live node and reports a crashed node as unreachable', async () => {

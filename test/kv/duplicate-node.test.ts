@@ -22,8 +22,8 @@ test('a node that a peer reports as a duplicate does not vote until the report i
   await using sim = await Simulation.start({ seed: 401 });
   const leader = sim.waitForLeader();
   const [duplicate = 0, other = 0] = sim.ids.filter((id) => id !== leader);
-  const multiRaft = sim.node(duplicate).endpoint?.handler;
-  multiRaft?.onPeerError(leader, DUPLICATE_NODE_ERROR);
+  const peerEvents = sim.node(duplicate).endpoint?.handler;
+  peerEvents?.onPeerError(leader, DUPLICATE_NODE_ERROR);
   assertGolden(
     'status of a replica that runs twice',
     maskNumbers(sim.kvNode(duplicate).service.status().problem ?? ''),
@@ -31,7 +31,7 @@ test('a node that a peer reports as a duplicate does not vote until the report i
   await sim.crash(leader);
   sim.run(10_000);
   assert.equal(sim.leader([duplicate, other]), 0, 'a leader was elected with the vote of a duplicate node');
-  multiRaft?.onPeerError(leader, null); // Null clears the error.
+  peerEvents?.onPeerError(leader, null); // Null clears the error.
   sim.waitForLeader([duplicate, other]);
   assert.equal(sim.kvNode(duplicate).service.status().problem, undefined);
 });

@@ -47,7 +47,7 @@ function disconnectOneWay(sim: Simulation, from: number, to: number): void {
   sim.hub.onSend = (sender, receiver, frame) => {
     onSend?.(sender, receiver, frame);
     if (sender !== to || receiver !== from) return;
-    sim.time.at(sim.time.now() + 1, () => network.receiver.poll(() => network.receive(to, frame)));
+    sim.time.at(sim.time.now() + 1, () => network.eventLoop.poll(() => network.receive(to, frame)));
   };
 }
 

@@ -198,9 +198,12 @@ test('a follower that lags far behind catches up from the on-disk log of the lea
   const leader = sim.waitForLeader();
   const lagging = sim.ids.find((id) => id !== leader) ?? 0;
   await sim.crash(lagging);
-  const big = 'x'.repeat(100_000);
+  const largeValue = 'x'.repeat(100_000);
   for (let i = 0; i < 80; i++)
-    assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i}`, value: `${i}${big}` }]))), 'written');
+    assert.equal(
+      errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i}`, value: `${i}${largeValue}` }]))),
+      'written',
+    );
   await sim.start(lagging);
   const [laggingService, leaderService] = [sim.kvNode(lagging).service, sim.kvNode(leader).service];
   sim.runUntil(
@@ -218,9 +221,9 @@ test('when all disks are full, writes are rejected as not applied and reads succ
   assert.equal(write(client, leader, 0), 'written');
   const freeDiskCallbacks = sim.ids.map((id) => fillDisk(sim, id));
   sim.run(300);
-  const refused = client.call(leader, putFrame([{ key: 'k0', value: 'refused' }]));
-  assert.equal(errorCodeOrKind(refused), 'ERAFT_DISK_FULL');
-  assert.equal(refused.kind === 'error' && refused.error.outcome, 'not-applied');
+  const rejection = client.call(leader, putFrame([{ key: 'k0', value: 'refused' }]));
+  assert.equal(errorCodeOrKind(rejection), 'ERAFT_DISK_FULL');
+  assert.equal(rejection.kind === 'error' && rejection.error.outcome, 'not-applied');
   assert.equal(firstValue(client.call(leader, readFrame(['k0']))), 'v0');
   assert.equal(sim.kvNode(leader).service.status().diskFull, true);
   for (const freeDisk of freeDiskCallbacks) freeDisk();
@@ -233,9 +236,9 @@ test('the log is compacted once entries are replicated and flushed, and the data
   await using sim = await Simulation.start({ seed: 91, options: { limits: { maxLogBytes: 1 } } });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
-  const big = 'x'.repeat(500_000);
+  const largeValue = 'x'.repeat(500_000);
   for (let i = 0; i < 120; i++) {
-    const response = client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${big}` }]));
+    const response = client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${largeValue}` }]));
     assert.equal(errorCodeOrKind(response), 'written');
     sim.run(20);
   }
@@ -299,10 +302,10 @@ test('a crashed follower holds back log compaction, and catches up from the log 
   const leader = sim.waitForLeader();
   const crashedFollower = sim.ids.find((id) => id !== leader) ?? 0;
   await sim.crash(crashedFollower);
-  const big = 'x'.repeat(500_000);
+  const largeValue = 'x'.repeat(500_000);
   for (let i = 0; i < 120; i++) {
     assert.equal(
-      errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${big}` }]))),
+      errorCodeOrKind(client.call(leader, putFrame([{ key: `k${i % 10}`, value: `${i}${largeValue}` }]))),
       'written',
     );
     sim.run(20);

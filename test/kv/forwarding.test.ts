@@ -19,21 +19,21 @@ test('a forwarded request whose response is lost frees its slot when it expires'
     counters: new Counters(),
     reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const forwards = new Forwarder(context);
+  const forwarder = new Forwarder(context);
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
   const forward = (): PendingRequest => {
     const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000); // Group, request id, deadline.
-    assert.equal(forwards.forward(readFrame(['a']), pending, 2), true); // To node 2.
+    assert.equal(forwarder.forward(readFrame(['a']), pending, 2), true); // To node 2.
     return pending;
   };
   const unanswered = [forward(), forward()];
-  forwards.tick();
+  forwarder.tick();
   forward();
   assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
   for (const pending of unanswered) pending.expire();
-  forwards.tick();
+  forwarder.tick();
   forward();
   assert.deepEqual(codes, ['ERAFT_OVERLOADED', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
-  assert.equal(forwards.pendingCount, 1);
+  assert.equal(forwarder.pendingCount, 1);
 });

@@ -12,30 +12,27 @@ for (const ids of [
 ]) {
   test(`when the leader of ${ids.length} nodes crashes, a new leader is elected within a tenth of the election timeout`, async () => {
     for (let seed = 1; seed <= 10; seed++) {
-      await using simulation = await Simulation.start({ seed, ids, options: { electionTimeoutMs: ELECTION_MS } });
-      const leader = simulation.waitForLeader();
-      simulation.run(500);
-      await simulation.crash(leader);
+      await using sim = await Simulation.start({ seed, ids, options: { electionTimeoutMs: ELECTION_MS } });
+      const leader = sim.waitForLeader();
+      sim.run(500);
+      await sim.crash(leader);
       const others = ids.filter((id) => id !== leader);
-      simulation.runUntil(() => simulation.leader(others) !== 0, 'a new leader', ELECTION_MS / 10);
+      sim.runUntil(() => sim.leader(others) !== 0, 'a new leader', ELECTION_MS / 10);
     }
   });
 }
 
 test('a leader that loses its connection to one follower keeps its leadership and term', async () => {
-  await using simulation = await Simulation.start({ seed: 1 });
-  const leader = simulation.waitForLeader();
-  simulation.run(500);
-  const { term } = simulation.node(leader).raft ?? assert.fail();
-  const follower = simulation.ids.find((id) => id !== leader) ?? 0;
-  simulation.hub.disconnect(leader, follower);
-  simulation.runUntil(
-    () => simulation.node(follower).raft?.role === 'preCandidate',
-    'the follower to start a pre-vote',
-  );
-  simulation.run(100);
-  simulation.hub.heal();
-  simulation.runUntil(() => simulation.node(follower).raft?.leader === leader, 'the follower to rejoin the leader');
-  assert.equal(simulation.node(leader).raft?.role, 'leader');
-  assert.equal(simulation.node(leader).raft?.term, term);
+  await using sim = await Simulation.start({ seed: 1 });
+  const leader = sim.waitForLeader();
+  sim.run(500);
+  const { term } = sim.node(leader).raft ?? assert.fail();
+  const follower = sim.ids.find((id) => id !== leader) ?? 0;
+  sim.hub.disconnect(leader, follower);
+  sim.runUntil(() => sim.node(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
+  sim.run(100);
+  sim.hub.heal();
+  sim.runUntil(() => sim.node(follower).raft?.leader === leader, 'the follower to rejoin the leader');
+  assert.equal(sim.node(leader).raft?.role, 'leader');
+  assert.equal(sim.node(leader).raft?.term, term);
 });

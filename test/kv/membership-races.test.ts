@@ -149,13 +149,13 @@ test('a new leader does not make a membership change whose quorum needs a member
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   sim.run(500);
-  const [dead, alive] = otherNodes(sim, leader);
-  await sim.crash(dead);
+  const [crashedFollower, liveFollower] = otherNodes(sim, leader);
+  await sim.crash(crashedFollower);
   sim.run(5_000);
   transferLeadership(sim, leader);
-  sim.runUntil(() => sim.leader() === alive, 'the live follower to become leader');
+  sim.runUntil(() => sim.leader() === liveFollower, 'the live follower to become leader');
   assert.equal(
-    errorCodeOrKind(client.call(alive, membersFrame({ type: 'remove', id: leader }, 3_000))),
+    errorCodeOrKind(client.call(liveFollower, membersFrame({ type: 'remove', id: leader }, 3_000))),
     'ERAFT_TIMEOUT',
   );
   write(sim, client, sim.waitForLeader());
@@ -166,12 +166,15 @@ test('a membership change that cannot start does not block a later change', asyn
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   sim.run(500);
-  const [alive, dead] = otherNodes(sim, leader);
-  await sim.crash(dead);
+  const [liveFollower, crashedFollower] = otherNodes(sim, leader);
+  await sim.crash(crashedFollower);
   sim.run(5_000);
-  client.send(leader, membersFrame({ type: 'remove', id: alive }, 60_000));
+  client.send(leader, membersFrame({ type: 'remove', id: liveFollower }, 60_000));
   sim.run(1_000);
-  assert.equal(errorCodeOrKind(client.call(leader, membersFrame({ type: 'remove', id: dead }, 3_000))), 'members');
+  assert.equal(
+    errorCodeOrKind(client.call(leader, membersFrame({ type: 'remove', id: crashedFollower }, 3_000))),
+    'members',
+  );
 });
 
 test('a join request with an invalid address is rejected', async () => {

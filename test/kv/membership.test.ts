@@ -12,7 +12,7 @@ import { AppendClient, checkAppendHistory } from './append-workload.js';
 
 const formatRoles = ({ nodes }: MembersReply): string => nodes.map(({ id, role }) => `${id} ${role}`).join(', ');
 
-function untilRoles(sim: Simulation, adminClient: FrameClient, expected: string): void {
+function waitForRoles(sim: Simulation, adminClient: FrameClient, expected: string): void {
   sim.runUntil(() => formatRoles(changeMembership(sim, adminClient, { type: 'list' })) === expected, expected);
 }
 
@@ -33,11 +33,11 @@ test('a standalone store keeps its data as it grows to five nodes, replaces a no
     assert.equal(sim.node(2).raft?.leader, 1, 'the learner must keep following node 1');
   }
   await joinNode(sim, adminClient);
-  untilRoles(sim, adminClient, '1 voter, 2 voter, 3 voter');
+  waitForRoles(sim, adminClient, '1 voter, 2 voter, 3 voter');
   changeMembership(sim, adminClient, { type: 'voters', count: 5 });
   await joinNode(sim, adminClient);
   await joinNode(sim, adminClient);
-  untilRoles(sim, adminClient, '1 voter, 2 voter, 3 voter, 4 voter, 5 voter');
+  waitForRoles(sim, adminClient, '1 voter, 2 voter, 3 voter, 4 voter, 5 voter');
   await sim.crash(5);
   const newNode = await joinNode(sim, adminClient);
   changeMembership(sim, adminClient, { type: 'replace', id: 5, by: newNode });
@@ -69,7 +69,7 @@ test('the original node restarts with its standalone options after other nodes h
   sim.waitForLeader();
   await joinNode(sim, adminClient);
   await joinNode(sim, adminClient);
-  untilRoles(sim, adminClient, '1 voter, 2 voter, 3 voter');
+  waitForRoles(sim, adminClient, '1 voter, 2 voter, 3 voter');
   await sim.crash(1);
   await sim.start(1);
   sim.runUntil(() => sim.kvNode(1).service.role === 'follower' || sim.leader() === 1, 'node 1 to rejoin');

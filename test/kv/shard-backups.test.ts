@@ -14,7 +14,7 @@ import { maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { base64, requestPlacement, runUntilAsync, withGroup } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { backup, sendRequest } from './backup-client.js';
+import { downloadBackup, sendRequest } from './backup-client.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
@@ -69,7 +69,7 @@ test('a backup taken while shards split and move contains each key exactly once'
     () => requestPlacement(sim, leader, { type: 'split', key: base64('r') }),
     () => requestPlacement(sim, leader, { type: 'move', shard: remoteShard.shard, nodes: [backupNode, ...others] }),
   ];
-  const bytes = await backup(sim, backupNode, 1, async () => {
+  const bytes = await downloadBackup(sim, backupNode, 1, async () => {
     await changes.shift()?.();
   });
   assertCompleteBackup(bytes);
@@ -95,7 +95,7 @@ test('a backup from a node that missed a split has the current values of the key
   );
   assert.equal(replicaCount(), countBeforeSplit, 'the node must have missed the split');
   sim.hub.partition(); // Removes all partitions.
-  const bytes = await backup(sim, staleNode, 1);
+  const bytes = await downloadBackup(sim, staleNode, 1);
   assert.ok(bytes instanceof Buffer, String(bytes));
   assert.equal(readBackupEntries(bytes).get('x')?.value, 'after');
 });
@@ -104,28 +104,24 @@ test('a partition while a remote shard is transferred fails the backup, and the 
   const { sim, backupNode } = await startShardedCluster(322);
   await using _ = sim;
   let isPartitioned = false;
-  const failedBackup = await backup(sim, backupNode, 1, async (parts) => {
+  const failedBackup = await downloadBackup(sim, backupNode, 1, async (chunks) => {
     // Each snapshot in the backup begins with the magic string ERAFTSNP.
-    const snapshotsStarted = Buffer.concat(parts).toString('latin1').split('ERAFTSNP').length - 1;
+    const snapshotsStarted = Buffer.concat(chunks).toString('latin1').split('ERAFTSNP').length - 1;
     if (snapshotsStarted < 4 || isPartitioned) return;
     isPartitioned = true;
     for (const other of sim.ids) if (other !== backupNode) sim.hub.partitionOneWay(other, backupNode);
   });
   assert.equal(failedBackup, 'ERAFT_SNAPSHOT_LOST');
   sim.hub.partition(); // Removes all partitions.
-  assertCompleteBackup(await backup(sim, backupNode, 2));
+  assertCompleteBackup(await downloadBackup(sim, backupNode, 2));
 });
 
 test('a backup that times out on a shard without a quorum names the shard in its error', async () => {
   const { sim, backupNode, remoteShard } = await startShardedCluster(325); // Other shards may lose their quorum too.
   await using _ = sim;
   for (const id of remoteShard.nodes.slice(0, 2)) await sim.crash(id);
-  for (let partIndex = 0; ; partIndex++) {
-    const response = await sendRequest(
-      sim,
-      backupNode,
-      encodeBackupRequest({ backupId: 1, node: 0, chunkIndex: partIndex }),
-    );
+  for (let chunkIndex = 0; ; chunkIndex++) {
+    const response = await sendRequest(sim, backupNode, encodeBackupRequest({ backupId: 1, node: 0, chunkIndex }));
     if (response[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(response));
     assert.equal(code, 'ERAFT_READ_TIMEOUT');

@@ -82,13 +82,13 @@ async function assertServed(sim: Simulation, shard: number, key: string): Promis
 
 test('when a child shard moves off and back onto a node that applies the split late, both shards stay available', async () => {
   await using sim = await Simulation.start({ seed: 921 });
-  const [leader, other, late] = await createTwoShards(sim);
-  const resumeApply = pauseApply(sim, late, 2);
+  const [leader, other, laggingNode] = await createTwoShards(sim);
+  const resumeApply = pauseApply(sim, laggingNode, 2);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other] });
-  assert.equal(replicaOn(sim, late, 4), undefined);
+  assert.equal(replicaOn(sim, laggingNode, 4), undefined);
   await runForAsync(sim, 500);
-  const moved = requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other, late] });
+  const moved = requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other, laggingNode] });
   await runForAsync(sim, 3_000);
   resumeApply();
   await moved;
@@ -98,16 +98,16 @@ test('when a child shard moves off and back onto a node that applies the split l
 
 test('a node that is 30 chained splits behind catches up without waiting for heartbeats', async () => {
   await using sim = await Simulation.start({ seed: 924 });
-  const [leader, , late] = await createTwoShards(sim);
-  const resumeApply = pauseApply(sim, late, 2);
+  const [leader, , laggingNode] = await createTwoShards(sim);
+  const resumeApply = pauseApply(sim, laggingNode, 2);
   const keys = Array.from({ length: 30 }, (_, i) => `h${100 + i}`);
   for (const key of keys) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
   const replicaCount = (id: number): number => sim.node(id).multiRaft?.replicas.length ?? 0;
-  assert.ok(replicaCount(late) < replicaCount(leader) - keys.length / 2);
+  assert.ok(replicaCount(laggingNode) < replicaCount(leader) - keys.length / 2);
   resumeApply();
   await runUntilAsync(
     sim,
-    () => replicaCount(late) === replicaCount(leader),
+    () => replicaCount(laggingNode) === replicaCount(leader),
     'the lagging node to create all shards',
     1_000,
   );
@@ -115,20 +115,20 @@ test('a node that is 30 chained splits behind catches up without waiting for hea
 
 test('a node that is still removing a parent shard does not create a replica of its child', async () => {
   await using sim = await Simulation.start({ seed: 926 });
-  const [leader, other, late] = await createTwoShards(sim);
-  const { storage } = sim.node(late);
+  const [leader, other, laggingNode] = await createTwoShards(sim);
+  const { storage } = sim.node(laggingNode);
   assert.ok(storage !== null);
   const remove = storage.removeReplica.bind(storage);
   const removals: Parameters<typeof remove>[] = [];
   storage.removeReplica = (...removal) => removals.push(removal); // Stall removals, as a full disk would.
-  const resumeApply = pauseApply(sim, late, 2);
+  const resumeApply = pauseApply(sim, laggingNode, 2);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other] });
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await runUntilAsync(sim, () => removals.length > 0, 'the removal of the replica of shard 2 to start');
-  const moved = requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other, late] });
+  const moved = requestPlacement(sim, leader, { type: 'move', shard: 4, nodes: [leader, other, laggingNode] });
   await runForAsync(sim, 2_000);
-  assert.equal(replicaOn(sim, late, 4), undefined);
+  assert.equal(replicaOn(sim, laggingNode, 4), undefined);
   storage.removeReplica = remove;
   for (const removal of removals) remove(...removal);
   resumeApply();
@@ -239,8 +239,8 @@ test('a write to a newly created child shard survives a power failure of all nod
 
 test('a request to create a replica that a split has just created in storage leaves that replica intact', async () => {
   await using sim = await Simulation.start({ seed: 933 });
-  const [leader, , late] = await createTwoShards(sim);
-  const resumeNotifications = delaySplitNotifications(sim, late);
+  const [leader, , laggingNode] = await createTwoShards(sim);
+  const resumeNotifications = delaySplitNotifications(sim, laggingNode);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runForAsync(sim, 500);
   resumeNotifications();
@@ -249,16 +249,16 @@ test('a request to create a replica that a split has just created in storage lea
 
 test('a request to create a replica for part of a newly split shard does not replace the replica from the split', async () => {
   await using sim = await Simulation.start({ seed: 935 });
-  const [leader, , late] = await createTwoShards(sim);
-  const resumeNotifications = receiveBeforeSplitNotifications(sim, late);
+  const [leader, , laggingNode] = await createTwoShards(sim);
+  const resumeNotifications = receiveBeforeSplitNotifications(sim, laggingNode);
   await requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await requestPlacement(sim, leader, { type: 'split', key: base64('j') });
   await runForAsync(sim, 500);
   resumeNotifications();
-  await runUntilAsync(sim, () => replicaOn(sim, late, 5) !== undefined, 'the replica of shard 5');
+  await runUntilAsync(sim, () => replicaOn(sim, laggingNode, 5) !== undefined, 'the replica of shard 5');
   assert.equal(
-    replicaOn(sim, late, 5)?.raft.id,
-    late,
+    replicaOn(sim, laggingNode, 5)?.raft.id,
+    laggingNode,
     'the node must have the replica from the split, not a replacement',
   );
   await assertServed(sim, 5, 'k');
@@ -278,13 +278,14 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const oldLeader = leader() ?? 0;
   const { storage } = sim.node(oldLeader);
   assert.ok(storage !== null);
-  const hasLeft = (): boolean => replicaOn(sim, oldLeader, 3)?.raft.conf.allVoters.includes(oldLeader) === false;
+  const isRemovedFromVoters = (): boolean =>
+    replicaOn(sim, oldLeader, 3)?.raft.conf.allVoters.includes(oldLeader) === false;
   const poll = storage.poll.bind(storage);
   let { durableSeq } = poll();
   storage.poll = () => {
     const progress = poll();
     // The entry that removes the leader is durable on every disk except the leader's.
-    if (!hasLeft()) durableSeq = progress.durableSeq;
+    if (!isRemovedFromVoters()) durableSeq = progress.durableSeq;
     return Object.assign(progress, { durableSeq });
   };
   const nodes = sim.ids.filter((id) => id !== oldLeader).slice(0, 3);

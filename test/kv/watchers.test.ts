@@ -13,7 +13,7 @@ import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
 import { fc } from '../support/fast-check.js';
 
-const CHANGES = 12;
+const CHANGE_COUNT = 12;
 const REQUEST = {
   cluster: '',
   group: 1,
@@ -35,7 +35,7 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
     ChangePage.createChangePage(
       builder,
       BigInt(to),
-      BigInt(CHANGES),
+      BigInt(CHANGE_COUNT),
       0,
       ChangePage.createChangesVector(builder, changes),
     ),
@@ -45,9 +45,9 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
 
 test('each watcher is woken at its first matching change, for any order of pages', () => {
   const key = fc.integer({ min: 240, max: 255 });
-  const positionArbitrary = fc.nat(CHANGES);
+  const positionArbitrary = fc.nat(CHANGE_COUNT);
   const watchesArbitrary = fc.array(fc.tuple(key, fc.option(key), positionArbitrary), { minLength: 30 });
-  const historyArbitrary = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
+  const historyArbitrary = fc.array(key, { minLength: CHANGE_COUNT, maxLength: CHANGE_COUNT });
   fc.assert(
     fc.property(
       watchesArbitrary,
@@ -60,7 +60,7 @@ test('each watcher is woken at its first matching change, for any order of pages
           watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
         }
         const wokenAt = watches.map(() => -1);
-        for (const bounds of [...pages, [0, CHANGES]]) {
+        for (const bounds of [...pages, [0, CHANGE_COUNT]]) {
           watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
             wokenAt[pending.requestId] = position;
           });
@@ -70,14 +70,14 @@ test('each watcher is woken at its first matching change, for any order of pages
           wokenAt,
           watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
         );
-        assert.equal(watchers.atPosition(CHANGES).length, wokenAt.filter((at) => at < 0).length);
+        assert.equal(watchers.atPosition(CHANGE_COUNT).length, wokenAt.filter((at) => at < 0).length);
       },
     ),
   );
 });
 
 /** Queries the filter with `key` in the middle of a larger buffer, so that the offsets are tested too. */
-const mayHave = (filter: PrefixFilter, key: string): boolean =>
+const mayContain = (filter: PrefixFilter, key: string): boolean =>
   filter.mayContain(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
 
 test('the prefix filter never rules out a key in a watched range after other ranges are added and deleted', () => {
@@ -88,7 +88,7 @@ test('the prefix filter never rules out a key in a watched range after other ran
     filter.add(deletedRange);
     filter.add(keptRange);
     filter.delete(deletedRange);
-    return mayHave(filter, key) || key < keptRange.first || key >= keptRange.end;
+    return mayContain(filter, key) || key < keptRange.first || key >= keptRange.end;
   });
   fc.assert(noFalseNegatives, { numRuns: 10_000 });
 });
@@ -97,5 +97,5 @@ test('with 10,000 watched prefixes, the prefix filter rules out almost all keys 
   const filter = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
   for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0`, id });
-  assert.ok(ids.filter((id) => mayHave(filter, `user/${id}:name`)).length < 10);
+  assert.ok(ids.filter((id) => mayContain(filter, `user/${id}:name`)).length < 10);
 });

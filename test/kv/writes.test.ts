@@ -18,7 +18,7 @@ import { SEED } from '../support/seeds.js';
 import { decodeResponse, errorCodeOrKind } from '../support/simulated/frames.js';
 
 /** Encodes results in the storage engine's format: one entry at (`index`, `term`) with one opaque batch. */
-function results(index: number, term: number, batch: Uint8Array): Buffer {
+function encodeResults(index: number, term: number, batch: Uint8Array): Buffer {
   const padded = Math.ceil(batch.length / 8) * 8;
   const bytes = Buffer.alloc(32 + 8 + padded);
   bytes.writeBigUInt64LE(BigInt(index), 0);
@@ -85,9 +85,9 @@ test('a result is delivered to the pending write with the same index and term', 
   const { responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
-  apply(results(4, 2, Buffer.from('not ours')));
-  apply(results(5, 2, Buffer.from('five')));
-  apply(results(6, 2, Buffer.from('six')));
+  apply(encodeResults(4, 2, Buffer.from('not ours')));
+  apply(encodeResults(5, 2, Buffer.from('five')));
+  apply(encodeResults(6, 2, Buffer.from('six')));
   assert.deepEqual(responses, ['five', 'six']);
 });
 
@@ -95,7 +95,7 @@ test('a result with a different term at the same index fails the pending write w
   const { responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
-  apply(results(5, 3, Buffer.from('of another client')));
+  apply(encodeResults(5, 3, Buffer.from('of another client')));
   assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN']);
 });
 
@@ -105,7 +105,7 @@ test('on a leadership change, writes from earlier terms get an unknown outcome a
   propose(6, 3);
   writes.onLeadershipChange(true, 3); // Leader in term 3.
   assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN']);
-  apply(results(6, 3, Buffer.from('six')));
+  apply(encodeResults(6, 3, Buffer.from('six')));
   writes.onLeadershipChange(false, 4); // No longer the leader in term 4.
   assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN', 'six']);
   assert.equal(writes.hasPendingProposals, false);

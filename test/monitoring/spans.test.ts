@@ -142,13 +142,16 @@ test('a replicated state machine creates spans for propose and query, but not fo
     restore: async () => undefined,
   };
   const spans = recordSpans(t);
-  await using replica = await ReplicatedStateMachine.open({
+  await using replicatedMachine = await ReplicatedStateMachine.open({
     dir: join(dir, 'engine'),
     stateMachine,
     timeoutMs: 60_000,
   });
-  const [a, b] = await Promise.all([inNewTrace(() => replica.propose('a')), inNewTrace(() => replica.propose('b'))]);
-  const c = await inNewTrace(() => replica.query(null));
+  const [a, b] = await Promise.all([
+    inNewTrace(() => replicatedMachine.propose('a')),
+    inNewTrace(() => replicatedMachine.propose('b')),
+  ]);
+  const c = await inNewTrace(() => replicatedMachine.query(null));
   assert.deepEqual(
     spans.map((span) => [span.name, parentOf(span)]),
     [

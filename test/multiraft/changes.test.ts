@@ -71,7 +71,7 @@ test('a shard does not move to a set of nodes without a reachable quorum, even i
 
 test('a removal fails with an error that names the nodes if another initial node has never started', () => {
   const peerState = { isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
-  const founded = (...started: readonly number[]): GroupConf => {
+  const confWithStartedNodes = (...started: readonly number[]): GroupConf => {
     const { members, ...rest } = initialConf([1, 2, 3, 4, 5]);
     return {
       ...rest,
@@ -81,13 +81,13 @@ test('a removal fails with an error that names the nodes if another initial node
   const remove = (conf: GroupConf, id: number): GroupConf | null =>
     applyChange(conf, { type: 'remove', id }, peerState);
   const bothUnstartedError = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
-  assert.throws(() => remove(founded(1, 2, 3), 4), bothUnstartedError);
-  assert.throws(() => remove(founded(1, 2, 3), 5), bothUnstartedError);
+  assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 4), bothUnstartedError);
+  assert.throws(() => remove(confWithStartedNodes(1, 2, 3), 5), bothUnstartedError);
   assert.throws(
-    () => remove(founded(1, 2, 3, 4), 4),
+    () => remove(confWithStartedNodes(1, 2, 3, 4), 4),
     goldenError('one replica has never run', 'ERAFT_UNAVAILABLE', { mentions: [5] }),
   );
-  const remaining = remove(founded(1, 2, 3, 4), 5);
+  const remaining = remove(confWithStartedNodes(1, 2, 3, 4), 5);
   assert.deepEqual([...(remaining?.members.keys() ?? [])], [1, 2, 3, 4]);
 });
 

@@ -93,9 +93,10 @@ test('with many groups, held heartbeats wait longer and are released together, w
   const time = new VirtualTime();
   const timer = new CoalescingTimer(new ProcessClock(time));
   const wakeTimes = new Set<number>();
-  const groups = Array.from({ length: 64 }, () => new CommitPiggyback(timer, 50, () => wakeTimes.add(time.now())));
-  for (const [i, count] of [64, 64, 1, 1].entries()) {
-    for (const piggyback of groups.slice(0, count)) piggyback.filterOutgoing([append(2, i), heartbeat(2, i + 1)]);
+  const piggybacks = Array.from({ length: 64 }, () => new CommitPiggyback(timer, 50, () => wakeTimes.add(time.now())));
+  for (const [i, activeGroups] of [64, 64, 1, 1].entries()) {
+    for (const piggyback of piggybacks.slice(0, activeGroups))
+      piggyback.filterOutgoing([append(2, i), heartbeat(2, i + 1)]);
     time.runTo(100 * (i + 1));
   }
   assert.deepEqual([...wakeTimes], [5, 150, 250, 305]);

@@ -43,9 +43,9 @@ test('a leader sends entries to its peers before it wakes the WAL writer thread'
   order.length = 0;
   new FrameClient(sim).send(leader, putFrame([{ key: 'a', value: '1' }]));
   sim.runUntil(() => order.includes(`${leader} write`), 'a write');
-  const leaderCalls = order.filter((what) => what.startsWith(`${leader} `));
-  const submitted = leaderCalls.indexOf(`${leader} submit`);
-  assert.deepEqual(leaderCalls.slice(submitted, submitted + 3), [
+  const leaderCalls = order.filter((call) => call.startsWith(`${leader} `));
+  const submitPosition = leaderCalls.indexOf(`${leader} submit`);
+  assert.deepEqual(leaderCalls.slice(submitPosition, submitPosition + 3), [
     `${leader} submit`,
     `${leader} flush`,
     `${leader} write`,
@@ -63,41 +63,41 @@ async function withStalledLeader(seed: number, puts: number, value: string) {
   for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
   sim.node(leader).isDiskStalled = true;
   const client = new FrameClient(sim);
-  const logState = () => sim.kvNode(leader).service.status();
-  const first = logState().lastIndex + 1;
+  const leaderStatus = () => sim.kvNode(leader).service.status();
+  const firstIndex = leaderStatus().lastIndex + 1;
   client.send(leader, putFrame([{ key: 'first', value: '1' }]));
-  sim.runUntil(() => logState().lastIndex === first, 'the first entry');
+  sim.runUntil(() => leaderStatus().lastIndex === firstIndex, 'the first entry');
   for (let i = 0; i < puts; i++) {
     client.send(leader, putFrame([{ key: 'later', value }]));
     sim.run(1);
   }
-  return { sim, leader, client, logState, first };
+  return { sim, leader, client, leaderStatus, firstIndex };
 }
 
 test('commands that arrive during a WAL write are batched into one entry when the write completes', async () => {
-  const { sim, leader, client, logState, first } = await withStalledLeader(412, 5, 'v');
+  const { sim, leader, client, leaderStatus, firstIndex } = await withStalledLeader(412, 5, 'v');
   await using _ = sim;
-  assert.equal(logState().lastIndex, first);
+  assert.equal(leaderStatus().lastIndex, firstIndex);
   sim.node(leader).isDiskStalled = false;
-  sim.runUntil(() => logState().lastIndex > first, 'the next entry');
-  assert.equal(logState().lastIndex, first + 1);
+  sim.runUntil(() => leaderStatus().lastIndex > firstIndex, 'the next entry');
+  assert.equal(leaderStatus().lastIndex, firstIndex + 1);
   sim.hub.partition();
   sim.runUntil(() => client.responses.size === 6, 'the responses');
 });
 
 test("a batch is proposed once the previous entry commits, even if the leader's disk is still stalled", async () => {
-  const { sim, logState, first } = await withStalledLeader(413, 5, 'v');
+  const { sim, leaderStatus, firstIndex } = await withStalledLeader(413, 5, 'v');
   await using _ = sim;
-  assert.equal(logState().commitIndex, first - 1);
+  assert.equal(leaderStatus().commitIndex, firstIndex - 1);
   sim.hub.partition();
-  sim.runUntil(() => logState().lastIndex > first, 'the next entry', 300);
-  assert.deepEqual([logState().lastIndex, logState().commitIndex], [first + 1, first]);
+  sim.runUntil(() => leaderStatus().lastIndex > firstIndex, 'the next entry', 300);
+  assert.deepEqual([leaderStatus().lastIndex, leaderStatus().commitIndex], [firstIndex + 1, firstIndex]);
 });
 
 test('a batch that reaches the size limit is proposed without waiting', async () => {
-  const { sim, logState, first } = await withStalledLeader(414, 5, 'v'.repeat(25 * KiB));
+  const { sim, leaderStatus, firstIndex } = await withStalledLeader(414, 5, 'v'.repeat(25 * KiB));
   await using _ = sim;
-  assert.equal(logState().lastIndex, first + 1);
+  assert.equal(leaderStatus().lastIndex, firstIndex + 1);
 });
 
 test("a shard's commands wait for another shard's WAL write, but for at most one tick", async () => {
@@ -110,17 +110,17 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
     () => [2, 3].every((id) => replicaOn(sim, leader, id)?.isEstablishedLeader === true),
     'both shards have a leader',
   );
-  const [left = 0, right = 0] = lastIndexes();
+  const [leftLastIndex = 0, rightLastIndex = 0] = lastIndexes();
   for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
   sim.node(leader).isDiskStalled = true;
   const client = new FrameClient(sim);
   client.send(leader, withGroup(2, putFrame([{ key: 'a', value: '1' }])));
-  sim.runUntil(() => lastIndexes()[0] === left + 1, 'the first entry');
+  sim.runUntil(() => lastIndexes()[0] === leftLastIndex + 1, 'the first entry');
   client.send(leader, withGroup(3, putFrame([{ key: 'x', value: '1' }])));
   sim.run(1);
-  assert.deepEqual(lastIndexes(), [left + 1, right]);
+  assert.deepEqual(lastIndexes(), [leftLastIndex + 1, rightLastIndex]);
   sim.runUntil(
-    () => lastIndexes()[1] === right + 1,
+    () => lastIndexes()[1] === rightLastIndex + 1,
     'an entry of the other shard',
     DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
   );

@@ -34,7 +34,7 @@ const LOG_END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
  * @param logEnd - The position of the receiver's last record.
  * @param hasPrevEntry - Whether the receiver's log contains entry 7.
  */
-function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrevEntry = true): void {
+function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasPrevEntry = true): void {
   const { payload, ...record } = { ...VALID_RECORD, ...overrides };
   const bytes = RECORD_HEADER_BYTES + payload.length;
   const inspectRecords: LogStore['inspectRecords'] = (_slab, _start, _end, out) => {
@@ -43,8 +43,8 @@ function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrev
       out[RECORD_INFO[name as keyof typeof RECORD_INFO]] = value;
     return 1;
   };
-  const tail = new Uint8Array(bytes);
-  tail.set(payload, RECORD_HEADER_BYTES);
+  const recordBytes = new Uint8Array(bytes);
+  recordBytes.set(payload, RECORD_HEADER_BYTES);
   const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0, round: 0 };
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
@@ -53,7 +53,7 @@ function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrev
     new StagingArea(),
     { version: '1.0.0', levelMin: 1, levelMax: 2 },
     new BufferPool(),
-  ).accept({ group: 1, message, entries, start: 0, end: bytes }, tail, end, hasPrevEntry);
+  ).accept({ group: 1, message, entries, start: 0, end: bytes }, recordBytes, logEnd, hasPrevEntry);
   const conf = record.kind === RECORD_KINDS.conf ? { conf: { voters: [1], outgoing: [], learners: [] } } : {};
   assert.deepEqual(entries, [{ index: 8, term: 3, bytes, ...conf }]);
 }

@@ -15,9 +15,9 @@ class FakeDataDir {
   readonly incarnations: string[];
   #savedState: Uint8Array;
 
-  constructor(incarnations: readonly string[] = [], notes: Uint8Array = new Uint8Array(0)) {
+  constructor(incarnations: readonly string[] = [], savedState: Uint8Array = new Uint8Array(0)) {
     this.incarnations = [...incarnations];
-    this.#savedState = notes;
+    this.#savedState = savedState;
   }
 
   get current(): string {
@@ -25,8 +25,8 @@ class FakeDataDir {
   }
 
   /** Simulates a start of the node, with an incarnation id derived from `startNumber`. */
-  open(number: number): Incarnations {
-    this.incarnations.push(number.toString(16).padStart(16, '0'));
+  open(startNumber: number): Incarnations {
+    this.incarnations.push(startNumber.toString(16).padStart(16, '0'));
     return new Incarnations(this, '');
   }
 
@@ -42,8 +42,8 @@ class FakeDataDir {
     return this.#savedState;
   }
 
-  setMembershipRecord(notes: Uint8Array): void {
-    this.#savedState = notes;
+  setMembershipRecord(savedState: Uint8Array): void {
+    this.#savedState = savedState;
   }
 }
 
@@ -111,10 +111,10 @@ test('a node started from an older copy detects the rollback on every start unti
   let node2 = dir2.open(100);
   sendHello(1, dir1.open(1), 2, node2);
   const oldCopy = dir1.copy();
-  const later = dir1.open(2);
+  const secondStart = dir1.open(2);
   for (let i = 0; i < 2; i++) {
-    sendHello(2, node2, 1, later);
-    sendHello(1, later, 2, node2);
+    sendHello(2, node2, 1, secondStart);
+    sendHello(1, secondStart, 2, node2);
   }
   node2 = dir2.open(101); // Node 2 remembers the incarnations across its own restart.
   for (const start of [3, 4]) {

@@ -62,15 +62,15 @@ function conf(directoryIds: readonly (readonly [number, string | null])[]): Grou
 }
 
 interface MembershipOverrides {
-  readonly blank?: boolean;
-  readonly saved?: Uint8Array | undefined;
+  readonly isUninitialized?: boolean;
+  readonly savedConf?: Uint8Array | undefined;
   readonly ownDirectoryId?: string;
 }
 
-function replica(
+function createMembership(
   id: number,
   initialNodeIds: readonly number[],
-  { blank: isUninitialized = false, saved: savedConf, ownDirectoryId = directoryId(id) }: MembershipOverrides,
+  { isUninitialized = false, savedConf, ownDirectoryId = directoryId(id) }: MembershipOverrides,
 ): Membership {
   return new Membership({
     clusterIdCandidate: '',
@@ -87,10 +87,10 @@ function replica(
 
 const uninitializedNode = (
   id: number,
-  founders: readonly number[],
-  saved?: Uint8Array,
+  initialNodeIds: readonly number[],
+  savedConf?: Uint8Array,
   ownDirectoryId = directoryId(id),
-): Membership => replica(id, founders, { blank: true, saved, ownDirectoryId });
+): Membership => createMembership(id, initialNodeIds, { isUninitialized: true, savedConf, ownDirectoryId });
 
 test('a standalone store is admitted without confirmation from any peer', () => {
   const standalone = uninitializedNode(1, [1]);
@@ -111,14 +111,14 @@ test("a peer's confirmation counts only once the peer has persisted the director
 });
 
 test('a saved configuration overrides the initial cluster option, and a configuration entry overrides both', () => {
-  const saved = encodeGroupConf(
+  const savedConf = encodeGroupConf(
     conf([
       [1, directoryId(1)],
       [2, directoryId(22)],
       [3, null],
     ]),
   );
-  const a = replica(1, [1, 2, 3, 4], { saved });
+  const a = createMembership(1, [1, 2, 3, 4], { savedConf });
   assert.deepEqual(
     [a.ids, a.directoryIdOf(2), a.directoryIdOf(3), a.directoryIdOf(4)],
     [[1, 2, 3], directoryId(22), null, undefined],
@@ -158,7 +158,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
     ]),
   );
   assert.equal(uninitializedNode(1, [1, 2], saved).state, 'identityMismatch');
-  const member = replica(1, [1, 2], {});
+  const member = createMembership(1, [1, 2], {});
   member.adopt(
     conf([
       [1, directoryId(9)],
@@ -170,9 +170,9 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
 });
 
 test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
-  const leader = replica(1, [1, 2, 3], {});
+  const leader = createMembership(1, [1, 2, 3], {});
   leader.onHello(hello(uninitializedNode(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
-  const initialized = replica(3, [1, 2, 3], {});
+  const initialized = createMembership(3, [1, 2, 3], {});
   leader.onHello(hello(initialized, 1));
   const proposed = leader.pendingUpdate(unknownLevel) ?? assert.fail();
   assert.deepEqual(
@@ -190,7 +190,7 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
 });
 
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
-  const leader = replica(1, [1, 2, 3], {});
+  const leader = createMembership(1, [1, 2, 3], {});
   const members = new Map(leader.conf.members).set(4, { directoryId: directoryId(4), role: ROLE.learner, address: '' });
   const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
     const currentLevel = build.levels[level - 1] ?? assert.fail();
@@ -213,7 +213,7 @@ test('the feature level rises to the lowest level of all members, including lear
 });
 
 test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
-  const saved = encodeGroupConf(
+  const savedConf = encodeGroupConf(
     conf([
       [1, directoryId(1)],
       [2, directoryId(2)],
@@ -221,7 +221,7 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
       [4, null],
     ]),
   );
-  const a = replica(1, [1], { saved });
+  const a = createMembership(1, [1], { savedConf });
   const bytes = a.encodeWithSnapshotConf(
     conf([
       [1, directoryId(1)],
@@ -249,13 +249,13 @@ test('of two data directories with the same node id, at most one is ever admitte
   const size = fc.integer({ min: 2, max: 7 });
   const handshakes = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
   fc.assert(
-    fc.property(size, handshakes, handshakes, (n, first, second) => {
+    fc.property(size, handshakes, handshakes, (n, beforeDiskLoss, afterDiskLoss) => {
       const voters = Array.from({ length: n }, (_, i) => i + 1);
-      const replicas = new Map(voters.map((id) => [id, uninitializedNode(id, voters)]));
+      const nodes = new Map(voters.map((id) => [id, uninitializedNode(id, voters)]));
       const runHandshakes = (pairs: readonly (readonly [number, number, boolean, boolean])[]): void => {
         for (const [x, y, persists, sendsSnapshot] of pairs) {
-          const a = replicas.get((x % n) + 1);
-          const b = replicas.get((y % n) + 1);
+          const a = nodes.get((x % n) + 1);
+          const b = nodes.get((y % n) + 1);
           if (a === undefined || b === undefined || a === b) continue;
           const idKnownToB = b.directoryIdOf(a.id);
           const idKnownToA = a.directoryIdOf(b.id);
@@ -284,11 +284,11 @@ test('of two data directories with the same node id, at most one is ever admitte
           b.onSaved(merged);
         }
       };
-      runHandshakes(first);
-      const initialized = replicas.get(1)?.state === 'member';
-      replicas.set(1, uninitializedNode(1, voters, undefined, directoryId(0xbad)));
-      runHandshakes(second);
-      if (initialized) assert.notEqual(replicas.get(1)?.state, 'member');
+      runHandshakes(beforeDiskLoss);
+      const initialized = nodes.get(1)?.state === 'member';
+      nodes.set(1, uninitializedNode(1, voters, undefined, directoryId(0xbad)));
+      runHandshakes(afterDiskLoss);
+      if (initialized) assert.notEqual(nodes.get(1)?.state, 'member');
     }),
     { numRuns: 400 },
   );

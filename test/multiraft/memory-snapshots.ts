@@ -29,8 +29,8 @@ export function diskWithSnapshot(
 
 function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): SnapshotInfo {
   const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
-  const name = id.toString(16).padStart(32, '0');
-  return { id: name, index, term, chunks: chunks.length, bytes, time: 5, nextRevision: 9, conf: new Uint8Array(0) };
+  const hexId = id.toString(16).padStart(32, '0');
+  return { id: hexId, index, term, chunks: chunks.length, bytes, time: 5, nextRevision: 9, conf: new Uint8Array(0) };
 }
 
 export class MemorySnapshotFiles implements SnapshotFiles {
@@ -118,14 +118,14 @@ export class MemorySnapshotFiles implements SnapshotFiles {
     });
   }
 
-  install(point: SnapshotPosition, _conf: Uint8Array, done: Callback<true>): void {
+  install(position: SnapshotPosition, _conf: Uint8Array, done: Callback<true>): void {
     this.#defer(done, () => {
-      this.installed.push(point);
+      this.installed.push(position);
       return true as const;
     });
   }
 
-  #defer<T>(done: Callback<T>, value: () => T): void {
+  #defer<T>(done: Callback<T>, operation: () => T): void {
     this.#pendingCallbacks.push(() => {
       const { nextError } = this;
       this.nextError = null;
@@ -135,7 +135,7 @@ export class MemorySnapshotFiles implements SnapshotFiles {
       }
       let result: T;
       try {
-        result = value();
+        result = operation();
       } catch (error) {
         done(error as EraftError, null);
         return;

@@ -21,14 +21,14 @@ class Fixture {
   /** The frame payloads passed to the network, each with the callback that reports that it was written. */
   readonly tails: { part: Uint8Array; onWritten: (() => void) | undefined }[] = [];
   readonly tags = new RequestTags();
-  readonly fetched: { from: number; to: number; tag: number }[] = [];
+  readonly pendingFetches: { from: number; to: number; tag: number }[] = [];
   readonly outbox: Outbox;
-  memoryFrom = 1;
+  firstIndexInMemory = 1;
   mayStillSend = true;
   /** The highest index that the follower has acknowledged. */
   ackedIndex = 0;
   /** The number of reads from the in-memory part of the log. */
-  reads = 0;
+  memoryReads = 0;
   connected = true;
 
   constructor() {
@@ -40,14 +40,15 @@ class Fixture {
     };
     const log = {
       readTail: (_: number, from: number, to: number, __: number, out: Uint8Array, at: number) => {
-        if (from < this.memoryFrom) return 0;
+        if (from < this.firstIndexInMemory) return 0;
         const bytes = this.bytes(from, to);
         if (out.length - at < bytes.length) return -bytes.length;
-        this.reads++;
+        this.memoryReads++;
         out.set(bytes, at);
         return bytes.length;
       },
-      fetch: (_: number, from: number, to: number, __: number, tag: number) => this.fetched.push({ from, to, tag }),
+      fetch: (_: number, from: number, to: number, __: number, tag: number) =>
+        this.pendingFetches.push({ from, to, tag }),
     };
     this.outbox = new Outbox(network as unknown as Network, log as unknown as LogStore, this.tags);
   }
@@ -69,7 +70,7 @@ class Fixture {
 
   /** Completes the oldest disk read. A `status` other than zero is an error code. */
   completeFetch(status = 0): void {
-    const { from, to, tag } = this.fetched.shift() ?? { from: 0, to: 0, tag: 0 };
+    const { from, to, tag } = this.pendingFetches.shift() ?? { from: 0, to: 0, tag: 0 };
     const bytes = this.bytes(from, to);
     this.tags.release(tag)?.(status, bytes, 0, bytes.length);
   }
@@ -99,13 +100,13 @@ test('a flush sends one frame per peer, and reads entries that go to two peers o
     { to: 2, messages: ['append 1-2', 'heartbeat', 'append 3-3'], tail: '<1><2><3>' },
     { to: 3, messages: ['append 1-2'], tail: '<1><2>' },
   ]);
-  assert.equal(fixture.reads, 2);
+  assert.equal(fixture.memoryReads, 2);
   assert.equal(fixture.outbox.flush(), false);
 });
 
 test('a disk read delays later appends to the same peer, but not heartbeats or other peers', () => {
   const fixture = new Fixture();
-  fixture.memoryFrom = 5;
+  fixture.firstIndexInMemory = 5;
   fixture.outbox.add(fixture.source, [
     append(2, 1, 2),
     append(2, 3, 4),
@@ -130,14 +131,14 @@ test('a disk read delays later appends to the same peer, but not heartbeats or o
 
 test('queued appends that the follower has acknowledged in the meantime are dropped', () => {
   const fixture = new Fixture();
-  fixture.memoryFrom = 100;
+  fixture.firstIndexInMemory = 100;
   for (let round = 0; round < 50; round++) fixture.outbox.add(fixture.source, [append(2, 1, 2), append(2, 3, 4)]);
   fixture.outbox.add(fixture.source, [append(2, 5, 6)]);
   fixture.ackedIndex = 4;
   fixture.completeFetch();
   fixture.outbox.flush();
   assert.deepEqual(fixture.sent.splice(0), []);
-  assert.equal(fixture.fetched.length, 1, 'only the unacknowledged entries are read next');
+  assert.equal(fixture.pendingFetches.length, 1, 'only the unacknowledged entries are read next');
   fixture.completeFetch();
   fixture.outbox.flush();
   assert.deepEqual(fixture.sent, [{ to: 2, messages: ['append 5-6'], tail: '<5><6>' }]);
@@ -147,7 +148,7 @@ test('queued appends that the follower has acknowledged in the meantime are drop
 test('if a disk read fails or leadership ends during it, the appends are dropped and the failure is reported', () => {
   for (const failure of ['disk error', 'leadership lost']) {
     const fixture = new Fixture();
-    fixture.memoryFrom = 5;
+    fixture.firstIndexInMemory = 5;
     fixture.outbox.add(fixture.source, [append(2, 1, 2), append(2, 5, 6)]);
     fixture.mayStillSend = failure === 'disk error';
     fixture.completeFetch(failure === 'disk error' ? 45 : 0);
@@ -170,7 +171,7 @@ test('a frame that cannot be sent is reported as a failure only if it contains a
 
 test('the buffer of a disk read is reused only after the network has released it', () => {
   const fixture = new Fixture();
-  fixture.memoryFrom = 100;
+  fixture.firstIndexInMemory = 100;
   const readOne = (first: number): void => {
     fixture.outbox.add(fixture.source, [append(2, first, first)]);
     fixture.completeFetch();

@@ -59,7 +59,7 @@ function initialQuorumOf(n: number): RecoveryQuorum {
 }
 
 /** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
-function damaged(commitIndex = 4): { raft: RaftNode; repair: LogRepair } {
+function replicaUnderRepair(commitIndex = 4): { raft: RaftNode; repair: LogRepair } {
   const raft = new RaftNode(
     {
       id: 1,
@@ -116,13 +116,13 @@ function grantsVote(raft: RaftNode, from: number, term: number): boolean {
 }
 
 test('a replica without corruption needs no repair', () => {
-  const { raft } = damaged();
+  const { raft } = replicaUnderRepair();
   const repair = new LogRepair(undefined, initialQuorumOf(3));
   assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['intact', '', false]);
 });
 
 test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
-  const { raft, repair } = damaged();
+  const { raft, repair } = replicaUnderRepair();
   repair.onHello(hello(2, 5));
   repair.onHello(hello(2, 6));
   repair.onHello(hello(3, 9, { isLogDamaged: true }));
@@ -139,7 +139,7 @@ test('a replica under repair waits for its recovery quorum, and then enters the 
 });
 
 test("a term found in the corrupt part of the log is used if it is higher than the peers' terms", () => {
-  const { raft, repair } = damaged();
+  const { raft, repair } = replicaUnderRepair();
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
   repair.advance(raft, true);
@@ -147,7 +147,7 @@ test("a term found in the corrupt part of the log is used if it is higher than t
 });
 
 test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
-  const { raft, repair } = damaged();
+  const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(raft, true);
   persistAll(raft);
@@ -176,7 +176,7 @@ test("the repair ends once the replica has the leader's committed entries and co
 });
 
 test('a configuration entry from the leader completes the catch-up, even at an index below the old end of the log', () => {
-  const { raft, repair } = damaged(1);
+  const { raft, repair } = replicaUnderRepair(1);
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(raft, true);
   persistAll(raft);
@@ -190,7 +190,7 @@ test('a configuration entry from the leader completes the catch-up, even at an i
 });
 
 test("the commit index on the replica's own disk does not complete the repair", () => {
-  const { raft, repair } = damaged();
+  const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
   repair.advance(raft, true);
   persistAll(raft);
@@ -202,7 +202,7 @@ test("the commit index on the replica's own disk does not complete the repair", 
 });
 
 test("a commit index from an earlier term's leader does not complete the repair", () => {
-  const { raft, repair } = damaged();
+  const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
   repair.advance(raft, true);
   persistAll(raft);
@@ -216,7 +216,7 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
     const repair = new LogRepair({ ...DAMAGE, known }, initialQuorumOf(5));
     for (let peer = 2; ; peer++) {
       repair.onHello(hello(peer, 3));
-      if (repair.advance(damaged().raft, true)) return peer - 1;
+      if (repair.advance(replicaUnderRepair().raft, true)) return peer - 1;
     }
   };
   assert.deepEqual([peersNeeded(true), peersNeeded(false)], [3, 4]);
@@ -225,7 +225,7 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
   const recoveryQuorum = initialQuorumOf(3);
   const repair = new LogRepair({ ...DAMAGE, known: true }, recoveryQuorum);
-  const { raft } = damaged();
+  const { raft } = replicaUnderRepair();
   // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
   assert.equal(repair.advance(raft, true), false);

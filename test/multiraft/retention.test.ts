@@ -10,15 +10,9 @@ import { compactionIndex, type RetentionInput } from '../../ts/multiraft/log/ret
  */
 function compactionIndexFor(
   overrides: Partial<Omit<RetentionInput, 'limits' | 'raft'>> &
-    Partial<RetentionInput['limits']> & { truncatable?: number },
+    Partial<RetentionInput['limits']> & { compactionLimit?: number },
 ): number {
-  const {
-    maxLogBytes = 10_000,
-    maxLogEntries = -1,
-    trailingLogBytes = 300,
-    truncatable: compactionLimit = 20,
-    ...rest
-  } = overrides;
+  const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, compactionLimit = 20, ...rest } = overrides;
   const raft = {
     compactionLimit,
     firstIndex: 1,
@@ -54,7 +48,7 @@ test('above the byte or entry limit, only the trailing part of the log is retain
     'at most half of the limit is retained',
   );
   assert.equal(
-    compactionIndexFor({ maxLogBytes: 998, truncatable: 90 }),
+    compactionIndexFor({ maxLogBytes: 998, compactionLimit: 90 }),
     90,
     'entries that all members have are compacted',
   );

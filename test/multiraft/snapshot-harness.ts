@@ -27,13 +27,13 @@ export class SnapshotHarness {
   readonly inFlight: SentFrame[] = [];
   readonly allSent: SentFrame[] = []; // Every frame sent so far, including delivered ones.
   /** Followers for which the sender reported a complete transfer to the Raft core, with `offerSnapshot`. */
-  readonly offered: number[] = [];
+  readonly completedFollowers: number[] = [];
   /** Followers for which the sender reported a failed transfer. */
-  readonly failed: number[] = [];
-  readonly down = new Set<number>();
+  readonly failedFollowers: number[] = [];
+  readonly disconnected = new Set<number>();
   readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
-  readonly disks = new Map<number, MemorySnapshotFiles>();
+  readonly followerFiles = new Map<number, MemorySnapshotFiles>();
   readonly limits: NodeLimits;
   /** The length of every peer's send queue, as reported to the sender. */
   queuedBytes = 0;
@@ -71,8 +71,8 @@ export class SnapshotHarness {
         progress: () => [],
         suffixStart: () => 42,
         needsSnapshot: (id) => this.needingSnapshot.has(id),
-        offerSnapshot: (id) => this.offered.push(id) > 0,
-        onSnapshotFailed: (id) => this.failed.push(id),
+        offerSnapshot: (id) => this.completedFollowers.push(id) > 0,
+        onSnapshotFailed: (id) => this.failedFollowers.push(id),
       },
       confIndex: () => 0,
       files: this.files,
@@ -107,7 +107,7 @@ export class SnapshotHarness {
       requestNetworkFlush: () => undefined,
     });
     this.receivers.set(id, receiver);
-    this.disks.set(id, files);
+    this.followerFiles.set(id, files);
     return receiver;
   }
 
@@ -124,7 +124,7 @@ export class SnapshotHarness {
     for (let busy = true; busy && remaining > 0; ) {
       this.sender.advance();
       busy = this.files.runCallbacks();
-      for (const files of this.disks.values()) busy = files.runCallbacks() || busy;
+      for (const files of this.followerFiles.values()) busy = files.runCallbacks() || busy;
       const frame = this.inFlight.shift();
       if (frame === undefined) continue;
       busy = true;
@@ -134,7 +134,7 @@ export class SnapshotHarness {
   }
 
   deliver({ from, to, kind, head, tail }: SentFrame): void {
-    if (this.down.has(from) || this.down.has(to)) return;
+    if (this.disconnected.has(from) || this.disconnected.has(to)) return;
     if (kind === PEER_FRAME.snapshotAck) this.sender.onResponse(from, decodeSnapshotAck(head));
     else if (kind === PEER_FRAME.snapshotOffer) this.receivers.get(to)?.onOffer(from, decodeSnapshotOffer(head));
     else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
@@ -150,16 +150,16 @@ export class SnapshotHarness {
 
   network(from: number): Network {
     const network = {
-      send: (to: number, sealed: Uint8Array, tail: readonly Uint8Array[]) => {
-        if (this.down.has(to) || this.down.has(from) || this.queueFull.has(to)) return false;
-        const frame = Buffer.concat(tail);
+      send: (to: number, frame: Uint8Array, tail: readonly Uint8Array[]) => {
+        if (this.disconnected.has(to) || this.disconnected.has(from) || this.queueFull.has(to)) return false;
+        const tailBytes = Buffer.concat(tail);
         // Byte 12 of a frame is its kind.
-        const sent = { from, to, kind: sealed[12] ?? 0, head: sealed.subarray(PEER_PREFIX_BYTES), tail: frame };
+        const sent = { from, to, kind: frame[12] ?? 0, head: frame.subarray(PEER_PREFIX_BYTES), tail: tailBytes };
         this.inFlight.push(sent);
         this.allSent.push(sent);
         return true;
       },
-      connected: (id: number) => !this.down.has(id),
+      connected: (id: number) => !this.disconnected.has(id),
       queuedBytes: () => this.queuedBytes,
     };
     return network as unknown as Network;

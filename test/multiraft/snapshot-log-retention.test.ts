@@ -13,24 +13,24 @@ const MiB = 2 ** 20;
  * per second. Returns the number of snapshots needed, or undefined if 50 were not enough.
  */
 function snapshotsToCatchUp(
-  writtenPerSecond: number,
-  snapshotPerSecond: number,
+  writtenMiBPerSecond: number,
+  snapshotMiBPerSecond: number,
   maxLogBytes: number,
 ): number | undefined {
   const retention = new SnapshotLogRetention();
   const log = { first: 1, last: 100, match: 0 };
-  const node = {
+  const raft = {
     role: 'leader',
     progress: () => [{ id: 2, match: log.match }],
     suffixStart: (bytes: number) => log.last - Math.floor(bytes / MiB),
   } as unknown as Parameters<SnapshotLogRetention['update']>[0];
   const advance = (seconds: number): void => {
-    log.last += Math.round(writtenPerSecond * seconds);
-    retention.update(node, 9 * MiB);
+    log.last += Math.round(writtenMiBPerSecond * seconds);
+    retention.update(raft, 9 * MiB);
     const { retainAfterIndex, logLimitFactor } = retention;
     const { first: firstIndex, last: lastIndex } = log;
     const raftState = {
-      ...node,
+      ...raft,
       compactionLimit: 0,
       firstIndex,
       lastIndex,
@@ -38,7 +38,7 @@ function snapshotsToCatchUp(
     };
     const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
     const total = { groupCount: 1, bytes: raftState.logBytes, entries: lastIndex - firstIndex + 1 };
-    const to = compactionIndex({
+    const compactTo = compactionIndex({
       raft: raftState,
       total,
       limits,
@@ -47,15 +47,15 @@ function snapshotsToCatchUp(
       logLimitFactor,
       isRequested: false,
     });
-    log.first = Math.max(log.first, to + 1);
+    log.first = Math.max(log.first, compactTo + 1);
   };
   for (let snapshots = 1; snapshots <= 50; snapshots++) {
     const index = log.last;
     retention.onTransferStarted(2, index);
     for (
-      let sent = 0;
-      sent < 60 && index >= log.first - 1;
-      sent += 0.1 * snapshotPerSecond * retention.rateLimitFactor(2)
+      let sentMiB = 0;
+      sentMiB < 60 && index >= log.first - 1;
+      sentMiB += 0.1 * snapshotMiBPerSecond * retention.rateLimitFactor(2)
     )
       advance(0.1);
     if (index < log.first - 1) continue; // The log was compacted past the snapshot.
@@ -83,10 +83,10 @@ test('extra retention is capped, and ends when the replica is no longer the lead
   );
   for (let i = 0; i < 20; i++) retention.onTransferStarted(2, 100 + i);
   assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(3)], [119, 8, 1]);
-  const node = { role: 'follower', progress: () => [], suffixStart: () => 0 } as unknown as Parameters<
+  const raft = { role: 'follower', progress: () => [], suffixStart: () => 0 } as unknown as Parameters<
     SnapshotLogRetention['update']
   >[0];
-  retention.update(node, 0); // Another replica is now the leader.
+  retention.update(raft, 0); // Another replica is now the leader.
   assert.equal(retention.retainAfterIndex, Number.POSITIVE_INFINITY);
 });
 

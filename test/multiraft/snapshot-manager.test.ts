@@ -28,12 +28,19 @@ class Fixture {
 
   constructor(disk: SnapshotDisk) {
     this.files = new MemorySnapshotFiles(disk);
-    const machine = {
+    const stateMachine = {
       apply: (_: number, to: number) => this.applyCalls.push(to) === 0,
       appliedIndex: () => this.applied,
     } as unknown as StateMachine;
-    this.applier = new Applier(machine, 1, 10, DEFAULT_NODE_LIMITS, () => undefined, new CoalescingTimer(this.clock));
-    const node = {
+    this.applier = new Applier(
+      stateMachine,
+      1,
+      10,
+      DEFAULT_NODE_LIMITS,
+      () => undefined,
+      new CoalescingTimer(this.clock),
+    );
+    const raft = {
       term: 5,
       firstIndex: 1,
       onInstallFailed: (index: number) => this.events.push(`failed ${index}`),
@@ -44,7 +51,7 @@ class Fixture {
     const network = { connected: () => true, send: (to: number) => this.events.push(`offered to ${to}`) > 0 };
     this.snapshots = new SnapshotManager({
       group: 1,
-      raft: node as unknown as RaftNode,
+      raft: raft as unknown as RaftNode,
       applier: this.applier,
       files: this.files,
       network: network as unknown as Network,

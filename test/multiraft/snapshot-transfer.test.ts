@@ -16,11 +16,11 @@ describe('snapshot transfer', () => {
     const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 7, 100));
     harness.requestSnapshotFor(2);
     harness.run(6);
-    assert.deepEqual(harness.offered, []);
+    assert.deepEqual(harness.completedFollowers, []);
     harness.run();
     assert.deepEqual(harness.chunksSentTo(2), [0, 1, 2, 3, 4, 5, 6]);
-    assert.deepEqual(harness.offered, [2]);
-    assert.deepEqual(harness.disks.get(2)?.disk.complete?.chunks, harness.files.disk.complete?.chunks);
+    assert.deepEqual(harness.completedFollowers, [2]);
+    assert.deepEqual(harness.followerFiles.get(2)?.disk.complete?.chunks, harness.files.disk.complete?.chunks);
     assert.deepEqual(harness.files.pinned.length, 1, 'the snapshot stays pinned while the follower still needs it');
     harness.needingSnapshot.delete(2);
     harness.run();
@@ -41,7 +41,7 @@ describe('snapshot transfer', () => {
     assert.deepEqual(harness.chunksSentTo(2), [0, 1], 'no further chunk is sent while the queue is long');
     harness.queuedBytes = 0;
     harness.run();
-    assert.deepEqual(harness.offered, [2]);
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 
   test('concurrent transfers together stay within the rate limit', () => {
@@ -72,20 +72,20 @@ describe('snapshot transfer', () => {
     harness.sender.advance();
     assert.deepEqual([harness.traffic.streams, new Set(harness.allSent.map((sent) => sent.to))], [2, new Set([2, 3])]);
     harness.run();
-    assert.deepEqual(harness.offered.sort(), [2, 3, 4]);
+    assert.deepEqual(harness.completedFollowers.sort(), [2, 3, 4]);
   });
 
   test('after a disconnect, the transfer resumes at the first missing chunk', () => {
     const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 8, 100));
     harness.requestSnapshotFor(2);
     harness.run(9);
-    harness.down.add(2);
+    harness.disconnected.add(2);
     harness.inFlight.length = 0;
     harness.sender.onDisconnected(2);
     harness.run();
-    const receivedChunks = harness.disks.get(2)?.disk.partial?.chunks.length ?? 0;
+    const receivedChunks = harness.followerFiles.get(2)?.disk.partial?.chunks.length ?? 0;
     assert.ok(receivedChunks > 1 && receivedChunks < 7, `${receivedChunks}`);
-    harness.down.delete(2);
+    harness.disconnected.delete(2);
     const from = harness.allSent.length;
     harness.run();
     assert.deepEqual(
@@ -99,7 +99,7 @@ describe('snapshot transfer', () => {
         receivedChunks + 5,
       ].filter((n) => n < 8),
     );
-    assert.deepEqual(harness.offered, [2]);
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 
   for (const restarted of ['sender', 'receiver'] as const) {
@@ -107,7 +107,7 @@ describe('snapshot transfer', () => {
       const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 8, 100));
       harness.requestSnapshotFor(2);
       harness.run(9);
-      const disk = harness.disks.get(2)?.disk as SnapshotDisk;
+      const disk = harness.followerFiles.get(2)?.disk as SnapshotDisk;
       const receivedChunks = disk.partial?.chunks.length ?? 0;
       harness.inFlight.length = 0;
       if (restarted === 'sender') {
@@ -120,7 +120,7 @@ describe('snapshot transfer', () => {
       const from = harness.allSent.length;
       harness.run();
       assert.equal(harness.chunksSentTo(2, from)[0], receivedChunks);
-      assert.deepEqual(harness.offered, [2]);
+      assert.deepEqual(harness.completedFollowers, [2]);
     });
   }
 
@@ -132,10 +132,10 @@ describe('snapshot transfer', () => {
     harness.run();
     harness.queueFull.delete(2);
     harness.run();
-    assert.deepEqual(harness.offered, []);
+    assert.deepEqual(harness.completedFollowers, []);
     harness.time.runTo(4_000);
     harness.run();
-    assert.deepEqual(harness.offered, [2]);
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 
   test('if the follower never responds, the transfer fails and releases its stream and snapshot', () => {
@@ -145,7 +145,7 @@ describe('snapshot transfer', () => {
       harness.time.runTo(ms);
       harness.run();
     }
-    assert.deepEqual([harness.failed, harness.traffic.streams, harness.files.pinned], [[2], 0, []]);
+    assert.deepEqual([harness.failedFollowers, harness.traffic.streams, harness.files.pinned], [[2], 0, []]);
   });
 
   test('a rejected offer is reported to the Raft core, and the retry is delayed', () => {
@@ -153,7 +153,7 @@ describe('snapshot transfer', () => {
     harness.commit = 40;
     harness.requestSnapshotFor(2);
     harness.run();
-    assert.deepEqual(harness.failed, [2]);
+    assert.deepEqual(harness.failedFollowers, [2]);
     harness.commit = 0;
     const from = harness.allSent.length;
     harness.requestSnapshotFor(2);
@@ -161,7 +161,7 @@ describe('snapshot transfer', () => {
     assert.equal(harness.allSent.length, from);
     harness.time.runTo(1_500);
     harness.run();
-    assert.deepEqual(harness.offered, [2]);
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 
   test('if the log was compacted past the latest snapshot, the sender requests a new one instead of offering it', () => {
@@ -175,7 +175,7 @@ describe('snapshot transfer', () => {
     );
     Object.assign(harness.files.disk, diskWithSnapshot(44, 4, 3, 100, 2));
     harness.run();
-    assert.deepEqual([harness.offered, harness.sender.retainAfterIndex], [[2], 44]);
+    assert.deepEqual([harness.completedFollowers, harness.sender.retainAfterIndex], [[2], 44]);
   });
 
   test('an unreadable or corrupt chunk fails the transfer, and a later attempt succeeds', () => {
@@ -184,17 +184,17 @@ describe('snapshot transfer', () => {
     harness.run(4);
     harness.files.nextError = new EraftError('ERAFT_DATA_DAMAGED', 'injected bit flip');
     harness.run();
-    assert.deepEqual(harness.failed, [2]);
+    assert.deepEqual(harness.failedFollowers, [2]);
     harness.time.runTo(2_000);
     harness.requestSnapshotFor(2);
     while (!harness.inFlight.some((sent) => sent.tail.length > 0)) harness.run(1);
     for (const sent of harness.inFlight) sent.tail.fill(0xff);
     harness.run();
-    assert.deepEqual([harness.failed, harness.offered], [[2, 2], []]);
+    assert.deepEqual([harness.failedFollowers, harness.completedFollowers], [[2, 2], []]);
     harness.time.runTo(4_000);
     harness.requestSnapshotFor(2);
     harness.run();
-    assert.deepEqual(harness.offered, [2]);
+    assert.deepEqual(harness.completedFollowers, [2]);
   });
 });
 
@@ -227,7 +227,7 @@ describe('snapshot receiver', () => {
       'a message about a different snapshot is not passed on',
     );
     assert.equal(
-      harness.startReceiver(2, harness.disks.get(2)?.disk as SnapshotDisk).mayStep(snapshotMessage),
+      harness.startReceiver(2, harness.followerFiles.get(2)?.disk as SnapshotDisk).mayStep(snapshotMessage),
       true,
       'the snapshot is still complete after a restart',
     );
@@ -250,14 +250,14 @@ describe('snapshot receiver', () => {
     harness.run();
     harness.startReceiver(2, emptyDisk()).mayStep({ ...message, index: 40, logTerm: 4 });
     harness.run();
-    assert.deepEqual(harness.failed, [2]);
+    assert.deepEqual(harness.failedFollowers, [2]);
   });
 
   test('a received snapshot stays pinned until it is installed, even if a local snapshot is created', () => {
     const harness = new SnapshotHarness(diskWithSnapshot(40, 4, 6, 100));
     harness.requestSnapshotFor(2);
     harness.run();
-    const files = harness.disks.get(2) as MemorySnapshotFiles;
+    const files = harness.followerFiles.get(2) as MemorySnapshotFiles;
     const receiver = harness.receivers.get(2) as SnapshotReceiver;
     assert.equal(files.pinned.length, 1);
     files.disk.complete = diskWithSnapshot(30, 4, 2, 10, 9).complete;
@@ -300,7 +300,7 @@ describe('snapshot receiver', () => {
     harness.requestSnapshotFor(2);
     harness.inFlight.length = 0;
     harness.run();
-    assert.equal(harness.disks.get(2)?.disk.complete?.info.index, 44);
-    assert.equal(harness.disks.get(2)?.disk.partial, null);
+    assert.equal(harness.followerFiles.get(2)?.disk.complete?.info.index, 44);
+    assert.equal(harness.followerFiles.get(2)?.disk.partial, null);
   });
 });

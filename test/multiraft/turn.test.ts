@@ -62,10 +62,10 @@ test('a batch added during a turn goes into the next record and does not overwri
 });
 
 test('staged records with the same index are distinguished by their term', () => {
-  const stage = new StagingArea();
+  const stagingArea = new StagingArea();
   const slab = new Slab(new BufferPool());
   const add = (index: number, term: number, start: number): void =>
-    stage.add({
+    stagingArea.add({
       entry: { index, term, bytes: 8 },
       slab,
       start,
@@ -78,9 +78,9 @@ test('staged records with the same index are distinguished by their term', () =>
   add(10, 5, 0);
   add(10, 3, 8); // Arrives later, but from the leader of an older term.
   add(11, 5, 16);
-  assert.equal(stage.find({ index: 10, term: 5, bytes: 8 })?.start, 0);
-  assert.equal(stage.find({ index: 10, term: 3, bytes: 8 })?.start, 8);
-  assert.equal(stage.find({ index: 10, term: 4, bytes: 8 }), undefined);
+  assert.equal(stagingArea.find({ index: 10, term: 5, bytes: 8 })?.start, 0);
+  assert.equal(stagingArea.find({ index: 10, term: 3, bytes: 8 })?.start, 8);
+  assert.equal(stagingArea.find({ index: 10, term: 4, bytes: 8 }), undefined);
 });
 
 test('a follower defers apply until a size limit, a timeout or a waiting request, and never passes the allowed index', () => {
@@ -88,20 +88,20 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
   const applyCalls: [number, boolean][] = [];
   const executeCalls: number[] = [];
   let appliedIndex = 0;
-  let inline = true;
-  const machine = {
+  let isSynchronous = true;
+  const stateMachine = {
     execute: (_: number, to: number) => executeCalls.push(to) > 0,
     apply: (_: number, to: number, wantResults: boolean) => {
       applyCalls.push([to, wantResults]);
-      if (inline) appliedIndex = to;
-      return inline;
+      if (isSynchronous) appliedIndex = to;
+      return isSynchronous;
     },
     appliedIndex: () => appliedIndex,
     executedIndex: () => appliedIndex,
   } as unknown as StateMachine;
   let wakeups = 0;
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
+  const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
   const noWaiters = (): boolean => false;
 
   applier.allowUpTo(3, 60);
@@ -130,7 +130,7 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     'nothing is applied beyond the allowed index',
   );
 
-  inline = false;
+  isSynchronous = false;
   for (const to of [8, 9, 10]) {
     applier.allowUpTo(to, 1);
     applier.requestApply();
@@ -152,14 +152,14 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
 test('a leader executes each committed entry once and immediately, and applies entries later in batches', () => {
   const time = new VirtualTime();
   const calls: [string, number, boolean?][] = [];
-  const machine = {
+  const stateMachine = {
     execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
     apply: (_: number, to: number, wantResults: boolean) => calls.push(['apply', to, wantResults]) > 0,
     appliedIndex: () => 0,
   } as unknown as StateMachine;
   let wakeups = 0;
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
+  const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
   const waiterAt = (index: number) => (from: number, to: number) => from < index && index <= to;
   for (const to of [1, 2]) {
     applier.allowUpTo(to, 10);
@@ -225,9 +225,9 @@ test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
 
 test('the applier reports backpressure while more than four executions are pending', () => {
   let executedIndex = 0;
-  const machine = { execute: () => false, executedIndex: () => executedIndex } as unknown as StateMachine;
+  const stateMachine = { execute: () => false, executedIndex: () => executedIndex } as unknown as StateMachine;
   const applier = new Applier(
-    machine,
+    stateMachine,
     1,
     0,
     DEFAULT_NODE_LIMITS,

@@ -149,20 +149,23 @@ export const sumOfSquares = (counts: readonly number[]): number => counts.reduce
  * @param choices - For each shard, the node sets that it may be assigned to, each with its cost in moves.
  */
 export function findOptimum(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Optimum {
-  let reachable = new Map([[nodes.map(() => 0).join(), 0]]);
+  let fewestMovesByCounts = new Map([[nodes.map(() => 0).join(), 0]]);
   for (const sets of choices) {
     const next = new Map<string, number>();
-    for (const [key, moves] of reachable) {
+    for (const [key, moves] of fewestMovesByCounts) {
       const counts = key.split(',').map(Number);
       for (const { ids, cost } of sets) {
         const after = counts.map((count, i) => count + Number(ids.includes(nodes[i] ?? 0))).join();
         next.set(after, Math.min(next.get(after) ?? Number.POSITIVE_INFINITY, moves + cost));
       }
     }
-    reachable = next;
+    fewestMovesByCounts = next;
   }
-  const all = [...reachable].map(([key, moves]) => ({ sumOfSquares: sumOfSquares(key.split(',').map(Number)), moves }));
-  return all.reduce((a, b) => ((b.sumOfSquares - a.sumOfSquares || b.moves - a.moves) < 0 ? b : a));
+  const outcomes = [...fewestMovesByCounts].map(([key, moves]) => ({
+    sumOfSquares: sumOfSquares(key.split(',').map(Number)),
+    moves,
+  }));
+  return outcomes.reduce((a, b) => ((b.sumOfSquares - a.sumOfSquares || b.moves - a.moves) < 0 ? b : a));
 }
 
 /** One possible assignment of a shard: a set of node ids, and the number of moves needed to reach it. */

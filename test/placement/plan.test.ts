@@ -46,10 +46,10 @@ const eligibleNodes = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[]
   nodes.filter((node) => isAvailable(node) || (node.remainsInCluster && shard.nodes.includes(node.id)));
 
 /** Returns, for each available node, the number of shards for which `has` is true. */
-const counts = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
+const countsPerNode = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
   availableIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
-const replicaCounts = (layout: Layout): number[] => counts(layout, ({ nodes }, id) => nodes.includes(id));
-const leaderCounts = (layout: Layout): number[] => counts(layout, ({ leader }, id) => leader === id);
+const replicaCounts = (layout: Layout): number[] => countsPerNode(layout, ({ nodes }, id) => nodes.includes(id));
+const leaderCounts = (layout: Layout): number[] => countsPerNode(layout, ({ leader }, id) => leader === id);
 const spread = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
 /**

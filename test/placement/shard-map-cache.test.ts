@@ -37,18 +37,23 @@ test('after a leader reports that it stepped down, later descriptors of the same
 });
 
 test('caches that received different descriptors in any order converge through anti-entropy', () => {
-  const count = fc.nat(3);
-  const groupState = fc.record({ group: fc.integer({ min: 1, max: 600 }), term: count, conf: count, splits: count });
+  const smallNumber = fc.nat(3);
+  const groupState = fc.record({
+    group: fc.integer({ min: 1, max: 600 }),
+    term: smallNumber,
+    conf: smallNumber,
+    splits: smallNumber,
+  });
   /**
    * Descriptors that are consistent with each other: the term, the configuration version and the number of splits
    * determine the other fields.
    */
   const anyDescriptor = groupState.chain(({ group, term, conf: confIndex, splits }) =>
-    fc.record({ over: fc.boolean(), index: count }).map(
-      ({ over, index }): ShardDescriptor => ({
+    fc.record({ steppedDown: fc.boolean(), index: smallNumber }).map(
+      ({ steppedDown, index }): ShardDescriptor => ({
         ...{ group, start: `${group}`, end: splits === 0 ? '' : `${group}${9 - splits}`, system: false },
         ...{ nodes: [confIndex, confIndex + 1], learners: [], confIndex, index, bytes: index },
-        ...{ term, leader: term, hasSteppedDown: term > 0 && over },
+        ...{ term, leader: term, hasSteppedDown: term > 0 && steppedDown },
       }),
     ),
   );

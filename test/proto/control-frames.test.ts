@@ -63,7 +63,7 @@ test('an error with any code keeps its code, message, outcome and details when e
 });
 
 test('an error with an unknown code keeps its outcome', () => {
-  const body = (outcome: number): Uint8Array => {
+  const errorBodyWithUnknownCode = (outcome: number): Uint8Array => {
     const builder = new Builder(64);
     builder.finish(
       ErrorReply.createErrorReply(
@@ -80,9 +80,9 @@ test('an error with an unknown code keeps its outcome', () => {
     );
     return builder.asUint8Array();
   };
-  assert.equal(decodeError(body(1)).outcome, 'not-applied');
-  assert.equal(decodeError(body(2)).outcome, 'unknown');
-  assert.equal(decodeError(body(0)).outcome, 'unknown', 'a missing outcome is decoded as unknown');
+  assert.equal(decodeError(errorBodyWithUnknownCode(1)).outcome, 'not-applied');
+  assert.equal(decodeError(errorBodyWithUnknownCode(2)).outcome, 'unknown');
+  assert.equal(decodeError(errorBodyWithUnknownCode(0)).outcome, 'unknown', 'a missing outcome is decoded as unknown');
 });
 
 test('an error with a very long message is still encoded, and keeps the start of the message', () => {

@@ -12,10 +12,10 @@ test('copied ranges are unaffected by later changes to the source, and retain on
       const total = sizes.reduce((sum, size) => sum + size, 0);
       const bytes = Buffer.from(Array.from({ length: total + padding }, (_, i) => (i * 31) >> 3));
       const expected = Buffer.from(bytes);
-      const copies = new SliceCopier(bytes, total);
+      const copier = new SliceCopier(bytes, total);
       let offset = 0;
       const ranges = sizes.map((size) => {
-        const range = copies.copy(offset, size);
+        const range = copier.copy(offset, size);
         offset += size;
         return range;
       });
@@ -32,8 +32,8 @@ test('copied ranges are unaffected by later changes to the source, and retain on
 });
 
 test('modifying one copied range does not affect others that share its buffer', () => {
-  const copies = new SliceCopier(new Uint8Array(100).fill(1), 100);
-  const ranges = Array.from({ length: 10 }, (_, i) => copies.copy(i * 10, 10));
+  const copier = new SliceCopier(new Uint8Array(100).fill(1), 100);
+  const ranges = Array.from({ length: 10 }, (_, i) => copier.copy(i * 10, 10));
   ranges[4]?.fill(9);
   assert.deepEqual(
     ranges.map((range) => [...range]),
@@ -44,8 +44,8 @@ test('modifying one copied range does not affect others that share its buffer', 
 
 test('ranges can be copied out of order, and a range at the end of the source allocates only its own size', () => {
   const bytes = Uint8Array.from({ length: 50 }, (_, i) => i);
-  const copies = new SliceCopier(bytes, 50);
-  assert.deepEqual([...copies.copy(30, 3)], [30, 31, 32]);
-  assert.deepEqual([...copies.copy(10, 2)], [10, 11]);
+  const copier = new SliceCopier(bytes, 50);
+  assert.deepEqual([...copier.copy(30, 3)], [30, 31, 32]);
+  assert.deepEqual([...copier.copy(10, 2)], [10, 11]);
   assert.equal(new SliceCopier(bytes, 40).copy(30, 10).buffer.byteLength, 10);
 });

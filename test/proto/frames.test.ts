@@ -49,12 +49,12 @@ function batchFrame(
     number: number;
   }[],
 ): Buffer {
-  const scratch = new CommandBuffer();
-  for (const cmd of commands) scratch.add(cmd.kind, cmd.flags, cmd.parts, cmd.key, cmd.value, cmd.number);
-  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
-  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
-  assert.equal(frame.length, 16 + scratch.batchBytes);
+  const buffer = new CommandBuffer();
+  for (const cmd of commands) buffer.add(cmd.kind, cmd.flags, cmd.parts, cmd.key, cmd.value, cmd.number);
+  const frame = allocateWriteFrame(buffer.headerCount, buffer.dataBytes);
+  buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, buffer.headerCount);
+  buffer.copyData(frame, writeFrameDataOffset(buffer.headerCount), 0, buffer.dataBytes);
+  assert.equal(frame.length, 16 + buffer.batchBytes);
   return frame;
 }
 
@@ -69,10 +69,10 @@ test('any frame header decodes to the encoded values', () => {
 });
 
 test("a header carries the neighboring shard's id if it fits in 24 bits, and zero otherwise", () => {
-  for (const neighbour of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
+  for (const neighbor of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
     const frame = encodeFrame(255, 7, 8, 9, new Uint8Array(0));
-    stampNeighbor(frame, neighbour);
-    assert.equal(readNeighbor(frame), neighbour < 2 ** 24 ? neighbour : 0);
+    stampNeighbor(frame, neighbor);
+    assert.equal(readNeighbor(frame), neighbor < 2 ** 24 ? neighbor : 0);
     assert.deepEqual(readFrameHeader(frame), { kind: 255, group: 7, request: 8, deadlineMs: 9 });
   }
 });
@@ -129,13 +129,13 @@ test('a command batch from the hand-written encoder is read correctly by the gen
 });
 
 test('short and long strings in a command are encoded as UTF-8', () => {
-  const scratch = new CommandBuffer();
+  const buffer = new CommandBuffer();
   const long = 'ä€😀'.repeat(20_000);
-  scratch.add(COMMAND.put, 0, 0, 'schlüssel', long);
-  assert.deepEqual([scratch.lastKeyBytes(), scratch.lastValueBytes()], [10, 180_000]);
-  const frame = allocateWriteFrame(1, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
-  scratch.copyData(frame, writeFrameDataOffset(1), 0, scratch.dataBytes);
+  buffer.add(COMMAND.put, 0, 0, 'schlüssel', long);
+  assert.deepEqual([buffer.lastKeyBytes(), buffer.lastValueBytes()], [10, 180_000]);
+  const frame = allocateWriteFrame(1, buffer.dataBytes);
+  buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
+  buffer.copyData(frame, writeFrameDataOffset(1), 0, buffer.dataBytes);
   const [decoded] = decodeCommands(frameBody(frame));
   assert.equal(Buffer.from(decoded?.value ?? []).toString(), long);
 });
@@ -154,10 +154,10 @@ test('a read batch from the hand-written encoder is read correctly by the genera
       fc.nat(1),
       u53,
       (keys, consistency, flags, minRevision) => {
-        const scratch = new ReadKeyBuffer();
-        for (const key of keys) scratch.add(key);
-        const frame = scratch.encodeFrame(consistency, flags, minRevision);
-        assert.equal(frame.length, scratch.frameBytes);
+        const buffer = new ReadKeyBuffer();
+        for (const key of keys) buffer.add(key);
+        const frame = buffer.encodeFrame(consistency, flags, minRevision);
+        assert.equal(frame.length, buffer.frameBytes);
         const body = frameBody(frame);
         const batch = ReadBatch.getRootAsReadBatch(new ByteBuffer(body));
         assert.deepEqual(

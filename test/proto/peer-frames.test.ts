@@ -136,13 +136,13 @@ test('a corrupt frame head fails its checksum, and decoding it anyway throws not
       fc.array(outgoing, { maxLength: 4 }),
       fc.nat(),
       fc.integer({ min: 1, max: 255 }),
-      (messages, at, flip) => {
+      (messages, at, xorMask) => {
         const frame = encodeRaftFrame(messages);
         const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
         stampPeerFrameSequence(frame, 0);
         const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
         const head = frame.slice(PEER_PREFIX_BYTES);
-        head[at % head.length] = (head[at % head.length] ?? 0) ^ flip;
+        head[at % head.length] = (head[at % head.length] ?? 0) ^ xorMask;
         assert.throws(() => checkPeerBody(prefix, head, EMPTY), isMalformed);
         try {
           decodeRaftFrame(head, tail);

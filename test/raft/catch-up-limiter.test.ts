@@ -35,17 +35,20 @@ function withLaggingFollower(count: number, options: Partial<ClusterOptions> = {
 describe('catch-up rate limit', () => {
   test('a lagging follower receives a limited number of bytes per tick until it is nearly caught up', () => {
     const cluster = withLaggingFollower(100);
-    const lags: number[] = [];
+    const lagBytesPerTick: number[] = [];
     for (let ticks = 0; ticks < 40; ticks++) {
       cluster.tick(1);
       cluster.stabilize();
-      lags.push((cluster.raft(1).lastIndex - cluster.raft(3).lastIndex) * ENTRY_BYTES);
+      lagBytesPerTick.push((cluster.raft(1).lastIndex - cluster.raft(3).lastIndex) * ENTRY_BYTES);
     }
-    const gains = lags.slice(1).map((bytes, i) => (lags[i] as number) - bytes);
-    const gainsWhileLagging = gains.filter((_, i) => (lags[i + 1] as number) > CAUGHT_UP_LAG_BYTES);
-    assert.ok(gainsWhileLagging.length >= 10, `${lags}`);
-    for (const gained of gainsWhileLagging) assert.ok(gained > 0 && gained <= BYTES_PER_TICK + ENTRY_BYTES, `${lags}`);
-    assert.equal(lags.at(-1), 0);
+    const bytesGainedPerTick = lagBytesPerTick.slice(1).map((bytes, i) => (lagBytesPerTick[i] as number) - bytes);
+    const bytesGainedWhileLagging = bytesGainedPerTick.filter(
+      (_, i) => (lagBytesPerTick[i + 1] as number) > CAUGHT_UP_LAG_BYTES,
+    );
+    assert.ok(bytesGainedWhileLagging.length >= 10, `${lagBytesPerTick}`);
+    for (const gained of bytesGainedWhileLagging)
+      assert.ok(gained > 0 && gained <= BYTES_PER_TICK + ENTRY_BYTES, `${lagBytesPerTick}`);
+    assert.equal(lagBytesPerTick.at(-1), 0);
   });
 
   test('a lagging follower catches up even if the log grows faster than the rate limit', () => {

@@ -59,15 +59,15 @@ export class SafetyChecker {
 
   /** Log Matching: an index and a term determine the entry's content and the term of the previous entry. */
   #checkLog(replica: TestReplica, records: readonly TestEntry[]): void {
-    for (const r of records) {
-      const prevTerm = this.#termAt(replica.records, r.index - 1) ?? replica.disk.compacted.term;
-      const firstSeen = this.#entries.get(`${r.term}/${r.index}`);
-      if (firstSeen === undefined) this.#entries.set(`${r.term}/${r.index}`, { prevTerm, text: r.text });
+    for (const record of records) {
+      const prevTerm = this.#termAt(replica.records, record.index - 1) ?? replica.disk.compacted.term;
+      const firstSeen = this.#entries.get(`${record.term}/${record.index}`);
+      if (firstSeen === undefined) this.#entries.set(`${record.term}/${record.index}`, { prevTerm, text: record.text });
       else
         assert.deepEqual(
-          { prevTerm, text: r.text },
+          { prevTerm, text: record.text },
           firstSeen,
-          `LogMatching: entry ${r.term}/${r.index} differs on replica ${replica.id}`,
+          `LogMatching: entry ${record.term}/${record.index} differs on replica ${replica.id}`,
         );
     }
   }
@@ -82,13 +82,13 @@ export class SafetyChecker {
     );
     if (knownLeader !== undefined) return;
     this.#leaders.set(term, replica.id);
-    for (const r of this.#committed) {
-      if (r.index <= replica.disk.compacted.index || r.term >= term) continue;
-      const storedTerm = this.#termAt(replica.records, r.index);
+    for (const record of this.#committed) {
+      if (record.index <= replica.disk.compacted.index || record.term >= term) continue;
+      const storedTerm = this.#termAt(replica.records, record.index);
       assert.equal(
         storedTerm,
-        r.term,
-        `LeaderCompleteness: leader ${replica.id} of term ${term} lacks ${r.term}/${r.index}`,
+        record.term,
+        `LeaderCompleteness: leader ${replica.id} of term ${term} lacks ${record.term}/${record.index}`,
       );
     }
   }
@@ -127,9 +127,9 @@ export class SafetyChecker {
   }
 
   #replicasStoring(record: TestEntry): ReplicaId[] {
-    const stores = (m: TestReplica) =>
-      m.disk.compacted.index >= record.index || this.#termAt(m.disk.records, record.index) === record.term;
-    return [...this.#cluster.replicas.values()].filter(stores).map((m) => m.id);
+    const stores = (replica: TestReplica) =>
+      replica.disk.compacted.index >= record.index || this.#termAt(replica.disk.records, record.index) === record.term;
+    return [...this.#cluster.replicas.values()].filter(stores).map((replica) => replica.id);
   }
 
   /** Safety rule 4: an applied entry is committed, and durable on the local disk. */
@@ -166,35 +166,39 @@ export class SafetyChecker {
   }
 
   /** Safety rules 1 and 2: the term, vote and index that a message asserts are durable on the sender's disk. */
-  #checkSend(replica: TestReplica, m: WireMessage): void {
+  #checkSend(replica: TestReplica, message: WireMessage): void {
     const { hardState } = replica.disk;
-    const description = `${m.type} from ${m.from} to ${m.to} in term ${m.term}`;
-    if (m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted)) return;
+    const description = `${message.type} from ${message.from} to ${message.to} in term ${message.term}`;
+    if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
     assert.ok(
-      hardState.term >= m.term,
+      hardState.term >= message.term,
       `safety rule 1: ${description} was sent while the durable term is ${hardState.term}`,
     );
-    const expectedVote = m.type === 'voteReply' ? m.to : m.from;
+    const expectedVote = message.type === 'voteReply' ? message.to : message.from;
     const impliesVote =
-      m.type === 'vote' || m.type === 'append' || m.type === 'heartbeat' || (m.type === 'voteReply' && m.granted);
-    if (impliesVote && hardState.term === m.term)
+      message.type === 'vote' ||
+      message.type === 'append' ||
+      message.type === 'heartbeat' ||
+      (message.type === 'voteReply' && message.granted);
+    if (impliesVote && hardState.term === message.term)
       assert.equal(hardState.vote, expectedVote, `safety rule 1: ${description} was sent before the vote was durable`);
-    if (m.type === 'heartbeatReply' || (m.type === 'appendReply' && m.granted)) this.#checkAck(replica, m, description);
+    if (message.type === 'heartbeatReply' || (message.type === 'appendReply' && message.granted))
+      this.#checkAck(replica, message, description);
   }
 
-  #checkAck(replica: TestReplica, m: WireMessage & { index: number }, description: string): void {
-    if (m.index <= replica.disk.compacted.index) return;
-    const storedTerm = this.#termAt(replica.disk.records, m.index);
+  #checkAck(replica: TestReplica, message: WireMessage & { index: number }, description: string): void {
+    if (message.index <= replica.disk.compacted.index) return;
+    const storedTerm = this.#termAt(replica.disk.records, message.index);
     assert.ok(
       storedTerm !== undefined,
-      `safety rule 2: ${description} acknowledges index ${m.index}, which is not durable`,
+      `safety rule 2: ${description} acknowledges index ${message.index}, which is not durable`,
     );
-    const leader = this.#cluster.replica(m.to);
-    if (!leader.alive || leader.raft.role !== 'leader' || leader.raft.term !== m.term) return;
+    const leader = this.#cluster.replica(message.to);
+    if (!leader.alive || leader.raft.role !== 'leader' || leader.raft.term !== message.term) return;
     assert.equal(
       storedTerm,
-      leader.raft.termAt(m.index) || storedTerm,
-      `safety rule 2: ${description} acknowledges index ${m.index}, which differs from the leader's entry`,
+      leader.raft.termAt(message.index) || storedTerm,
+      `safety rule 2: ${description} acknowledges index ${message.index}, which differs from the leader's entry`,
     );
   }
 

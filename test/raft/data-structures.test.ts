@@ -11,12 +11,12 @@ import { TermRuns } from '../../ts/raft/term-runs.js';
 import { fc } from '../support/fast-check.js';
 import { confWithVoters } from './harness.js';
 
-const check = (property: fc.IProperty<never>) => fc.assert(property as fc.IProperty<unknown>, { numRuns: 300 });
+const checkProperty = (property: fc.IProperty<never>) => fc.assert(property as fc.IProperty<unknown>, { numRuns: 300 });
 
 describe('quorum', () => {
   test('for any match indexes, quorumValue is the highest one that a majority has reached (openraft#1802)', () => {
     const values = fc.array(fc.integer({ min: 0, max: 9 }), { minLength: 1, maxLength: 9 });
-    check(
+    checkProperty(
       fc.property(values, (matches) => {
         const majority = new Majority(matches.map((_, i) => i + 1));
         const quorumValue = majority.quorumValue((id) => matches[id - 1] as number);
@@ -29,15 +29,15 @@ describe('quorum', () => {
 
   test('a vote is won with a majority, lost when a majority is impossible, and pending otherwise', () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 1, maxLength: 9 });
-    check(
-      fc.property(votes, (cast) => {
-        const majority = new Majority(cast.map((_, i) => i + 1));
-        const granted = cast.filter((v) => v === true).length;
-        const undecided = cast.filter((v) => v === undefined).length;
-        const won = 2 * granted > cast.length;
-        const possible = 2 * (granted + undecided) > cast.length;
+    checkProperty(
+      fc.property(votes, (castVotes) => {
+        const majority = new Majority(castVotes.map((_, i) => i + 1));
+        const granted = castVotes.filter((v) => v === true).length;
+        const undecided = castVotes.filter((v) => v === undefined).length;
+        const won = 2 * granted > castVotes.length;
+        const possible = 2 * (granted + undecided) > castVotes.length;
         assert.equal(
-          majority.voteResult((id) => cast[id - 1]),
+          majority.voteResult((id) => castVotes[id - 1]),
           won ? 'won' : possible ? 'pending' : 'lost',
         );
       }) as never,
@@ -78,7 +78,7 @@ describe('log', () => {
   );
 
   test('after any sequence of appends, truncations and compactions, terms and sizes match the model', () => {
-    check(
+    checkProperty(
       fc.property(fc.array(step, { maxLength: 300 }), fc.integer({ min: 1, max: 200 }), (steps, bytesMax) => {
         const model = new Model();
         const terms = new TermRuns(0, 0);
@@ -100,12 +100,12 @@ describe('log', () => {
             sizes.compactTo(model.compacted);
           }
         }
-        compare(model, terms, sizes, bytesMax);
+        assertMatchesModel(model, terms, sizes, bytesMax);
       }) as never,
     );
   });
 
-  function compare(model: Model, terms: TermRuns, sizes: EntrySizes, bytesMax: number): void {
+  function assertMatchesModel(model: Model, terms: TermRuns, sizes: EntrySizes, bytesMax: number): void {
     const last = model.entries.length;
     const termAt = (index: number) => model.entries[index - 1]?.term ?? 0;
     for (let index = model.compacted; index <= last; index++) {

@@ -16,7 +16,7 @@ function expireLeaderLease(cluster: TestCluster, ...ids: number[]): void {
 }
 
 /** Adds 9 ticks to the election timeout of 10, so that `expireLeaderLease` does not start an election. */
-const maxJitter = { electionJitter: () => 9 };
+const SLOWEST_ELECTION_TIMER = { electionJitter: () => 9 };
 
 describe('elections', () => {
   test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
@@ -85,7 +85,7 @@ describe('elections', () => {
   });
 
   test('a replica that is several terms behind can still complete a quorum for an election (NodeWithSmallerTermCanCompleteElection)', () => {
-    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...SLOWEST_ELECTION_TIMER });
     cluster.partition(3, 1);
     cluster.partition(3, 2);
     for (const id of [1, 2, 1]) {
@@ -101,7 +101,7 @@ describe('elections', () => {
   });
 
   test('when two replicas request pre-votes at the same time, one of them is elected (PreVoteWithSplitVote)', () => {
-    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...SLOWEST_ELECTION_TIMER });
     cluster.elect(1);
     cluster.isolate(1);
     expireLeaderLease(cluster, 2, 3);
@@ -112,7 +112,7 @@ describe('elections', () => {
   });
 
   test('no leader is elected without a quorum, and exactly one remains after the partition heals (MIT ReElection)', () => {
-    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...SLOWEST_ELECTION_TIMER });
     cluster.elect(1);
     cluster.isolate(1);
     expireLeaderLease(cluster, 2, 3);
@@ -132,7 +132,7 @@ describe('elections', () => {
 
 describe('check-quorum and pre-vote', () => {
   test('a follower with a live leader ignores vote requests until its election timeout (LeaderSupersedingWithCheckQuorum)', () => {
-    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false, ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false, ...SLOWEST_ELECTION_TIMER });
     cluster.elect(1);
     cluster.raft(3).campaign();
     cluster.stabilize();
@@ -162,7 +162,7 @@ describe('check-quorum and pre-vote', () => {
   });
 
   test('after the leader is isolated, a pre-vote succeeds once the followers time out (PreVoteWithCheckQuorum)', () => {
-    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...SLOWEST_ELECTION_TIMER });
     cluster.elect(1);
     cluster.isolate(1);
     cluster.raft(2).campaign();
@@ -177,7 +177,7 @@ describe('check-quorum and pre-vote', () => {
       3: diskWith([], { term: 7, vote: 3, commit: 0 }),
       1: diskWith([1, 1], { term: 1, vote: 1, commit: 2 }),
     };
-    const cluster = new TestCluster({ voters: [1, 2, 3], disks, ...maxJitter });
+    const cluster = new TestCluster({ voters: [1, 2, 3], disks, ...SLOWEST_ELECTION_TIMER });
     cluster.isolate(2);
     cluster.raft(1).campaign();
     cluster.stabilize();

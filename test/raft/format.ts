@@ -12,34 +12,34 @@ export function formatEntry(record: TestEntry): string {
 }
 
 /** Formats a message as one line. Fields that have their default value are omitted. */
-export function formatMessage(m: WireMessage): string {
-  return `${m.from}->${m.to} ${formatMessageBody(m)}`;
+export function formatMessage(message: WireMessage): string {
+  return `${message.from}->${message.to} ${formatMessageBody(message)}`;
 }
 
-function formatMessageBody(m: WireMessage): string {
-  const round = 'round' in m && m.round > 0 ? ` round=${m.round}` : '';
-  switch (m.type) {
+function formatMessageBody(message: WireMessage): string {
+  const round = 'round' in message && message.round > 0 ? ` round=${message.round}` : '';
+  switch (message.type) {
     case 'preVote':
     case 'vote':
-      return `${m.type} term=${m.term} log=${m.logTerm}/${m.index}${m.isTransfer ? ' transfer' : ''}`;
+      return `${message.type} term=${message.term} log=${message.logTerm}/${message.index}${message.isTransfer ? ' transfer' : ''}`;
     case 'preVoteReply':
     case 'voteReply':
-      return `${m.type} term=${m.term} ${m.granted ? 'granted' : 'rejected'}`;
+      return `${message.type} term=${message.term} ${message.granted ? 'granted' : 'rejected'}`;
     case 'append': {
-      const entries = (m.records ?? []).map(formatEntry).join(', ');
-      return `append term=${m.term} prev=${m.logTerm}/${m.index} [${entries}] commit=${m.commit}${round}`;
+      const entries = (message.records ?? []).map(formatEntry).join(', ');
+      return `append term=${message.term} prev=${message.logTerm}/${message.index} [${entries}] commit=${message.commit}${round}`;
     }
     case 'snapshot':
-      return `snapshot term=${m.term} last=${m.logTerm}/${m.index} commit=${m.commit}${round}`;
+      return `snapshot term=${message.term} last=${message.logTerm}/${message.index} commit=${message.commit}${round}`;
     case 'heartbeat':
-      return `heartbeat term=${m.term} commit=${m.commit}${round}`;
+      return `heartbeat term=${message.term} commit=${message.commit}${round}`;
     case 'appendReply':
-      if (m.granted) return `ack term=${m.term} durable=${m.index}${round}`;
-      return `reject term=${m.term} prev=${m.index} hint=${m.hintTerm}/${m.hintIndex}${round}`;
+      if (message.granted) return `ack term=${message.term} durable=${message.index}${round}`;
+      return `reject term=${message.term} prev=${message.index} hint=${message.hintTerm}/${message.hintIndex}${round}`;
     case 'timeoutNow':
-      return `timeoutNow term=${m.term}`;
+      return `timeoutNow term=${message.term}`;
     case 'heartbeatReply':
-      return `heartbeatReply term=${m.term} durable=${m.index}${round}`;
+      return `heartbeatReply term=${message.term} durable=${message.index}${round}`;
   }
 }
 
@@ -47,8 +47,8 @@ export function formatState(replica: TestReplica): string {
   if (!replica.alive) return `${replica.id}: crashed`;
   const { id, role, term, leader, commit, lastIndex, epoch } = replica.raft;
   const leaderSuffix = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
-  const disk = replica.disk.records.at(-1)?.index ?? replica.disk.compacted.index;
-  return `${id}: ${role}${leaderSuffix} term=${term} last=${lastIndex} disk=${disk} commit=${commit} applied=${replica.applied} epoch=${epoch}`;
+  const lastIndexOnDisk = replica.disk.records.at(-1)?.index ?? replica.disk.compacted.index;
+  return `${id}: ${role}${leaderSuffix} term=${term} last=${lastIndex} disk=${lastIndexOnDisk} commit=${commit} applied=${replica.applied} epoch=${epoch}`;
 }
 
 export function formatProgress(progress: ProgressStatus): string {

@@ -7,12 +7,12 @@ import { diskWith, TestCluster } from './harness.js';
 
 /** Returns every valid log up to the given length and term, as a non-decreasing list of terms. */
 function allLogs(maxLength: number, maxTerm: number): number[][] {
-  const found: number[][] = [[]];
-  for (const log of found) {
+  const logs: number[][] = [[]];
+  for (const log of logs) {
     if (log.length === maxLength) continue;
-    for (let next = log.at(-1) ?? 1; next <= maxTerm; next++) found.push([...log, next]);
+    for (let next = log.at(-1) ?? 1; next <= maxTerm; next++) logs.push([...log, next]);
   }
-  return found;
+  return logs;
 }
 
 /** Returns whether two logs satisfy Log Matching: if they agree at an index, they agree at all earlier indexes. */
@@ -53,10 +53,10 @@ function countRejections(leaderLog: readonly number[], followerLog: readonly num
 
 describe('fast log backtracking', () => {
   test('for any pair of logs, the follower rejects at most one append per conflicting term, plus one', () => {
-    const all = allLogs(4, 4);
+    const logs = allLogs(4, 4);
     let pairs = 0;
-    for (const leaderLog of all) {
-      for (const followerLog of all) {
+    for (const leaderLog of logs) {
+      for (const followerLog of logs) {
         if (!couldCoexist(leaderLog, followerLog) || (followerLog.at(-1) ?? 0) > (leaderLog.at(-1) ?? 0) + 4) continue;
         pairs++;
         const firstConflict = followerLog.findIndex((term, i) => term !== leaderLog[i]);

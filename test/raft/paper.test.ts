@@ -111,14 +111,14 @@ describe('§5.2 leader election', () => {
   });
 
   test('each jitter value gives a different election timeout, between one and two base timeouts', () => {
-    const seen = new Set<number>();
+    const timeoutsInTicks = new Set<number>();
     for (let jitter = 0; jitter < 10; jitter++) {
       const cluster = threeReplicas({ electionJitter: () => jitter });
       let ticks = 0;
       for (; cluster.raft(1).role === 'follower'; ticks++) cluster.tick(1);
-      seen.add(ticks);
+      timeoutsInTicks.add(ticks);
     }
-    assert.deepEqual([...seen], [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
+    assert.deepEqual([...timeoutsInTicks], [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
   });
 
   // Covers one to five voters, with every combination of votes. Each base-3 digit of `combination` is one peer's

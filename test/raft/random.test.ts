@@ -91,9 +91,9 @@ class RandomRun {
     const link = this.#pickLink();
     if (link === undefined) return;
     const at = this.#random() < 0.8 ? 0 : Math.floor(this.#random() * link.length);
-    const m = link[at] as WireMessage;
+    const message = link[at] as WireMessage;
     if (this.#random() < 0.95) link.splice(at, 1);
-    this.cluster.replica(m.to).step(m);
+    this.cluster.replica(message.to).step(message);
   }
 
   #dropMessages(): void {
@@ -208,21 +208,23 @@ class RandomRun {
   }
 
   #canReplicate(): boolean {
-    const leader = [...this.cluster.replicas.values()].find((m) => m.alive && m.raft.role === 'leader');
+    const leader = [...this.cluster.replicas.values()].find(
+      (replica) => replica.alive && replica.raft.role === 'leader',
+    );
     if (leader === undefined) return false;
     // Stop removed replicas. They may not know that they were removed, and without pre-vote they would disrupt the
     // group forever.
     if (leader.raft.confIsCommitted && !leader.raft.conf.isJoint) {
-      for (const m of this.cluster.replicas.values()) if (!leader.raft.conf.includes(m.id)) m.crash();
+      for (const replica of this.cluster.replicas.values()) if (!leader.raft.conf.includes(replica.id)) replica.crash();
     }
     this.#proposalCount += 1;
     const index = leader.propose(`${this.#proposalCount}`);
     this.cluster.stabilize();
     this.checker.check();
-    const applied = [...this.cluster.replicas.values()].every(
-      (m) => m.applied >= index || !leader.raft.conf.includes(m.id),
+    const isAppliedByAllMembers = [...this.cluster.replicas.values()].every(
+      (replica) => replica.applied >= index || !leader.raft.conf.includes(replica.id),
     );
-    return index > 0 && applied && leader.raft.role === 'leader';
+    return index > 0 && isAppliedByAllMembers && leader.raft.role === 'leader';
   }
 }
 

@@ -36,7 +36,7 @@ function append(fields: {
 }
 
 /** Removes replica 1's queued messages to `to`, and returns the successful append replies among them. */
-const acks = (cluster: TestCluster, to: number) =>
+const takeAcks = (cluster: TestCluster, to: number) =>
   cluster.takeMessages(1, to).filter((m): m is AppendReply => m.type === 'appendReply' && m.granted);
 
 describe('safety rule 1: a term is asserted only once it is durable', () => {
@@ -121,10 +121,10 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     const cluster = slowDiskCluster([1, 2, 3]);
     cluster.replica(1).step(append({ from: 2, term: 1, index: 0, logTerm: 0, terms: [1, 1] }));
     cluster.replica(1).processReady();
-    assert.deepEqual(acks(cluster, 2), []);
+    assert.deepEqual(takeAcks(cluster, 2), []);
     cluster.completeWrites(1);
     assert.deepEqual(
-      acks(cluster, 2).map((m) => m.index),
+      takeAcks(cluster, 2).map((m) => m.index),
       [0, 2],
     );
   });
@@ -136,7 +136,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     cluster.replica(1).step(append({ from: 2, term: 2, index: 2, logTerm: 1, terms: [] }));
     cluster.turn(1);
     assert.deepEqual(
-      acks(cluster, 2).map((m) => m.index),
+      takeAcks(cluster, 2).map((m) => m.index),
       [2],
     );
     cluster
@@ -155,7 +155,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     const cluster = new TestCluster({ voters: [1, 2, 3], disks });
     cluster.replica(1).step(append({ from: 2, term: 2, index: 2, logTerm: 1, terms: [2, 2] }));
     cluster.turn(1);
-    assert.equal(acks(cluster, 2).at(-1)?.index, 4);
+    assert.equal(takeAcks(cluster, 2).at(-1)?.index, 4);
     cluster
       .replica(1)
       .step({ type: 'heartbeat', from: 3, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 });
@@ -181,9 +181,9 @@ describe('safety rule 3: a durability notification names its log epoch, group, t
     cluster.replica(1).step(append({ from: 2, term: 2, index: 3, logTerm: 1, terms: [2, 2] }));
     cluster.replica(1).processReady();
     cluster.completeWrites(1, 1);
-    assert.deepEqual(acks(cluster, 2), []);
+    assert.deepEqual(takeAcks(cluster, 2), []);
     cluster.completeWrites(1);
-    assert.equal(acks(cluster, 2).at(-1)?.index, 5);
+    assert.equal(takeAcks(cluster, 2).at(-1)?.index, 5);
   });
 
   test("a notification from an earlier term is ignored, and the new term's notification covers the whole log", () => {
@@ -193,9 +193,9 @@ describe('safety rule 3: a durability notification names its log epoch, group, t
     cluster.replica(1).step(append({ from: 3, term: 2, index: 2, logTerm: 1, terms: [] }));
     cluster.replica(1).processReady();
     cluster.completeWrites(1, 1);
-    assert.deepEqual([acks(cluster, 3), cluster.replica(1).applied], [[], 0]);
+    assert.deepEqual([takeAcks(cluster, 3), cluster.replica(1).applied], [[], 0]);
     cluster.completeWrites(1);
-    assert.deepEqual([acks(cluster, 3).at(-1)?.index, cluster.replica(1).applied], [2, 2]);
+    assert.deepEqual([takeAcks(cluster, 3).at(-1)?.index, cluster.replica(1).applied], [2, 2]);
   });
 
   test('when notifications are reordered, the newer one takes effect and the older one is ignored', () => {
@@ -208,10 +208,10 @@ describe('safety rule 3: a durability notification names its log epoch, group, t
     cluster.replica(1).pendingNotifications.reverse();
     cluster.replica(1).notifyDurable(1);
     cluster.turn(1);
-    assert.equal(acks(cluster, 2).at(-1)?.index, 2);
+    assert.equal(takeAcks(cluster, 2).at(-1)?.index, 2);
     cluster.replica(1).notifyDurable(1);
     cluster.turn(1);
-    assert.deepEqual(acks(cluster, 2), []);
+    assert.deepEqual(takeAcks(cluster, 2), []);
   });
 });
 

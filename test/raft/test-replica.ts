@@ -111,7 +111,7 @@ export class TestReplica {
   readonly #onEvent: (event: ReplicaEvent) => void;
   readonly #initialConf: ConfState;
   /** Returns the configuration that a received snapshot contains. */
-  readonly #confOf: (snapshot: SnapshotPosition) => ConfState;
+  readonly #confOfSnapshot: (snapshot: SnapshotPosition) => ConfState;
   raft: RaftNode;
   alive = true;
   /** Writes that are not yet durable, oldest first. */
@@ -123,19 +123,19 @@ export class TestReplica {
   /** The in-memory log with payloads, including entries that are not yet durable. */
   records: TestEntry[] = [];
   applied = 0;
-  readonly #texts = new Map<string, string>(); // Payloads that have not yet appeared in a Ready, keyed by "term/index".
+  readonly #pendingTexts = new Map<string, string>(); // Payloads that have not yet appeared in a Ready, keyed by "term/index".
 
   constructor(
     config: RaftConfig,
     disk: Disk,
     conf: ConfState,
     onEvent: (event: ReplicaEvent) => void,
-    confOf: (snapshot: SnapshotPosition) => ConfState = () => conf,
+    confOfSnapshot: (snapshot: SnapshotPosition) => ConfState = () => conf,
   ) {
     this.config = config;
     this.disk = disk;
     this.#initialConf = conf;
-    this.#confOf = confOf;
+    this.#confOfSnapshot = confOfSnapshot;
     this.#onEvent = onEvent;
     this.raft = this.#createRaft();
   }
@@ -148,7 +148,7 @@ export class TestReplica {
   propose(text: string, bytes = ENTRY_BYTES): number {
     const proposed = this.raft.propose(bytes);
     if ('rejected' in proposed) return 0;
-    this.#texts.set(`${this.raft.term}/${proposed.index}`, text);
+    this.#pendingTexts.set(`${this.raft.term}/${proposed.index}`, text);
     return proposed.index;
   }
 
@@ -165,13 +165,13 @@ export class TestReplica {
 
   #proposeConf(conf: Configuration): void {
     const proposed = this.raft.proposeConf(ENTRY_BYTES, conf);
-    if ('index' in proposed) this.#texts.set(`${this.raft.term}/${proposed.index}`, formatConf(conf));
+    if ('index' in proposed) this.#pendingTexts.set(`${this.raft.term}/${proposed.index}`, formatConf(conf));
   }
 
   step(m: WireMessage): void {
     if (!this.alive) return;
     const { records, ...message } = m;
-    for (const r of records ?? []) this.#texts.set(`${r.term}/${r.index}`, r.text);
+    for (const r of records ?? []) this.#pendingTexts.set(`${r.term}/${r.index}`, r.text);
     const entries = records?.map(({ text: _, ...entry }) => entry);
     this.raft.step(entries === undefined ? message : ({ ...message, entries } as Append));
   }
@@ -240,7 +240,7 @@ export class TestReplica {
     this.pendingWrites = [];
     this.pendingNotifications = [];
     this.snapshotRequests.clear();
-    this.#texts.clear();
+    this.#pendingTexts.clear();
   }
 
   restart(): void {
@@ -289,7 +289,7 @@ export class TestReplica {
 
   #installOnDisk(snapshot: SnapshotPosition): void {
     const { index, term } = snapshot;
-    this.disk.conf = this.#confOf(snapshot);
+    this.disk.conf = this.#confOfSnapshot(snapshot);
     this.disk.compacted = { index, term, bytes: 0, text: '' };
     this.disk.records = [];
   }
@@ -300,10 +300,10 @@ export class TestReplica {
     this.raft.onInstalled(index, this.disk.conf ?? this.#initialConf);
   }
 
-  #textOf(e: Entry, ready: Ready): string {
-    const text = this.#texts.get(`${e.term}/${e.index}`);
-    this.#texts.delete(`${e.term}/${e.index}`);
-    return text ?? (ready.noopEntry?.index === e.index ? 'noop' : '');
+  #textOf(entry: Entry, ready: Ready): string {
+    const text = this.#pendingTexts.get(`${entry.term}/${entry.index}`);
+    this.#pendingTexts.delete(`${entry.term}/${entry.index}`);
+    return text ?? (ready.noopEntry?.index === entry.index ? 'noop' : '');
   }
 
   #toWireMessage(m: Message): WireMessage {

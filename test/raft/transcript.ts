@@ -86,7 +86,7 @@ export function run(text: string): string {
 
 class Interpreter {
   #cluster: TestCluster | null = null;
-  #slow = false;
+  #hasSlowDisks = false;
   #quiet = false;
   readonly #disks: { [id: number]: Disk } = {};
   #output: string[] = [];
@@ -141,7 +141,7 @@ class Interpreter {
 
   #createCluster(args: string[]): void {
     const settings = parseOptions(args);
-    this.#slow = settings.disks === 'slow';
+    this.#hasSlowDisks = settings.disks === 'slow';
     const voters = parseIds(settings.voters);
     const leader = Number(settings.leader ?? 0);
     if (leader > 0) this.#presetDisks(voters, Number(settings.term), Number(settings.last));
@@ -149,7 +149,7 @@ class Interpreter {
       ...parseClusterOptions(settings),
       voters,
       nonMembers: parseIds(settings['non-members']),
-      slowDisks: this.#slow,
+      slowDisks: this.#hasSlowDisks,
       disks: this.#disks,
       onEvent: (event) => this.#printEvent(event),
     });
@@ -174,7 +174,7 @@ class Interpreter {
     }
     const { id, ready } = event;
     const { hardState } = ready;
-    if (hardState !== null && !this.#quiet && this.#slow) {
+    if (hardState !== null && !this.#quiet && this.#hasSlowDisks) {
       this.#output.push(`${id}: write term=${hardState.term} vote=${hardState.vote} commit=${hardState.commit}`);
     }
     if (event.records.length > 0 && !this.#quiet)
@@ -331,9 +331,9 @@ function parseClusterOptions(settings: { [name: string]: string | undefined }): 
     catchUpBytesPerTick: settings['catch-up-per-tick'],
     catchUpBytesMax: settings['catch-up'],
   };
-  const given = Object.entries(numbers).filter(([, value]) => value !== undefined);
+  const specified = Object.entries(numbers).filter(([, value]) => value !== undefined);
   return {
-    ...Object.fromEntries(given.map(([name, value]) => [name, Number(value)])),
+    ...Object.fromEntries(specified.map(([name, value]) => [name, Number(value)])),
     preVote: settings.prevote !== 'off',
     checkQuorum: settings.checkquorum !== 'off',
     electionJitter: () => Number(settings.jitter ?? 0),

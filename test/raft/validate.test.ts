@@ -11,8 +11,8 @@ import { diskWith, ENTRY_BYTES, TestCluster } from './harness.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const small = fc.nat({ max: 9 });
-const anyNumber = fc.oneof({ weight: 6, arbitrary: small }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
+const smallNumber = fc.nat({ max: 9 });
+const anyNumber = fc.oneof({ weight: 6, arbitrary: smallNumber }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
 const leaderFields = {
@@ -175,9 +175,9 @@ describe('validateMessage', () => {
     const { raft } = cluster.replica(2);
     raft.step({ ...heartbeat(1, 2, 1), session: 2 ** 50, round: 2 ** 50 } as Message);
     cluster.turn(2);
-    const [poisoned] = cluster.takeMessages(2, 1);
-    assert.ok(poisoned !== undefined);
-    assert.notEqual(cluster.raft(1).validateMessage(poisoned), ''); // The leader would close the connection.
+    const [replyWithForgedFields] = cluster.takeMessages(2, 1);
+    assert.ok(replyWithForgedFields !== undefined);
+    assert.notEqual(cluster.raft(1).validateMessage(replyWithForgedFields), ''); // The leader would close the connection.
     for (const id of [1, 2]) cluster.raft(id).onUnreachable(3 - id);
     cluster.stabilize();
     cluster.isolate(3);

@@ -46,7 +46,7 @@ test('requests parse identically for any chunk size and any trailing bytes', () 
 });
 
 redisTest('a protocol error closes the connection after the replies to earlier commands', async ({ port, redis }) => {
-  for (const bad of [
+  for (const malformed of [
     '*99999999999',
     '*1\r\n*1',
     '*1\r\n$-1',
@@ -55,7 +55,7 @@ redisTest('a protocol error closes the connection after the replies to earlier c
     'x'.repeat(70_000),
     'POST / HTTP/1.1',
   ])
-    assert.match(await sendInlineCommands(port, 'set a 1', bad, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
+    assert.match(await sendInlineCommands(port, 'set a 1', malformed, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
   assert.equal(await sendInlineCommands(port, '*2000000000'), '');
   assert.equal(await redis.exists('b'), 0);
 });

@@ -12,7 +12,7 @@ import { PACKAGES, type Target, type Workload } from './packages.js';
  * Starts a three-node cluster. `replaceLeader` kills its leader and waits for a new one. With `useSentinel`, clients
  * find the leader through the Redis Sentinel commands, which every node implements.
  */
-async function start(t: TestContext, useSentinel: boolean) {
+async function startCluster(t: TestContext, useSentinel: boolean) {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   const closers: (() => unknown)[] = [];
   t.after(async () => {
@@ -40,7 +40,7 @@ for (const useSentinel of [false, true]) {
     ? 'clients that found it through SENTINEL continue at the new leader'
     : 'clients of a follower see no errors';
   test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
-    const { target, replaceLeader } = await start(t, useSentinel);
+    const { target, replaceLeader } = await startCluster(t, useSentinel);
     let [keyCount, isReplaced] = [0, false];
     // Repeats the workload until a run that began after the failover succeeds, and then checks the data of all runs.
     const runUntilReplaced = async (workload: Workload, firstCheck: Awaited<ReturnType<Workload>>): Promise<void> => {
@@ -73,12 +73,10 @@ for (const useSentinel of [false, true]) {
 }
 
 test('when the leader is killed, each INCR applies once, and messages reach another node once and in order', async (t) => {
-  const { target, replaceLeader } = await start(t, false);
-  const [redis, subscriber, sentinel] = [0, 1, 1].map((node) => new Redis(target.ports[node] ?? 0, HOST)) as [
-    Redis,
-    Redis,
-    Redis,
-  ];
+  const { target, replaceLeader } = await startCluster(t, false);
+  const [redis, subscriber, sentinel] = [0, 1, 1].map(
+    (followerIndex) => new Redis(target.ports[followerIndex] ?? 0, HOST),
+  ) as [Redis, Redis, Redis];
   for (const client of [redis, subscriber, sentinel]) target.addCleanup(() => client.disconnect());
   await sentinel.call('sentinel', 'master', 'm');
   await sentinel.subscribe('+switch-master');

@@ -43,17 +43,17 @@ export interface Target {
 export type Workload = (name: string) => Promise<() => Promise<void>>;
 
 const Redlock = createRequire(import.meta.url)('redlock'); // The package has no type declarations.
-const HOUR = 3_600_000;
+const HOUR_MS = 3_600_000;
 /** The master name that Sentinel clients ask for. */
 const name = 'mymaster';
 const ignore = (): void => undefined;
 
-function ioredisOptions({ sentinels, ports }: Target, node = 0) {
-  return sentinels ? { name, sentinels: [...sentinels] } : { host, port: ports[node] ?? 0 };
+function ioredisOptions({ sentinels, ports }: Target, followerIndex = 0) {
+  return sentinels ? { name, sentinels: [...sentinels] } : { host, port: ports[followerIndex] ?? 0 };
 }
 
-function ioredis(target: Target, node = 0, RedisClass = Redis): Redis {
-  const client = new RedisClass(ioredisOptions(target, node)).on('error', ignore);
+function ioredis(target: Target, followerIndex = 0, RedisClass = Redis): Redis {
+  const client = new RedisClass(ioredisOptions(target, followerIndex)).on('error', ignore);
   target.addCleanup(() => client.disconnect());
   return client;
 }
@@ -82,7 +82,7 @@ async function listen(target: Target, server: HttpServer): Promise<string> {
 
 function counterWorkload(redis: Redis): Workload {
   return async (key) => {
-    assert.deepEqual((await redis.multi().set(key, 1, 'PX', HOUR).incr(key).exec())?.flat(), [null, 'OK', null, 2]);
+    assert.deepEqual((await redis.multi().set(key, 1, 'PX', HOUR_MS).incr(key).exec())?.flat(), [null, 'OK', null, 2]);
     return async () => assert.equal(await redis.get(key), '2');
   };
 }
@@ -139,7 +139,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
   '@keyv/redis'(target) {
     const cache = keyv(target);
     return async (key) => {
-      await cache.setMany([{ key, value: { n: 1 }, ttl: HOUR }]);
+      await cache.setMany([{ key, value: { n: 1 }, ttl: HOUR_MS }]);
       assert.equal(await cache.has(key), true);
       return async () => {
         assert.deepEqual(await cache.getMany([key, 'none']), [{ n: 1 }, undefined]);
@@ -149,7 +149,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
   },
 
   'cache-manager'(target) {
-    const cache = createCache({ stores: [keyv(target)], ttl: HOUR });
+    const cache = createCache({ stores: [keyv(target)], ttl: HOUR_MS });
     return async (key) => {
       await cache.wrap(key, () => 'first');
       assert.equal(await cache.get(key), 'first');
@@ -174,11 +174,11 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
   redlock(target) {
     const redlock = new Redlock([ioredis(target)], { retryCount: 0 });
     return async (key) => {
-      const lock = await redlock.lock(key, HOUR);
+      const lock = await redlock.lock(key, HOUR_MS);
       return async () => {
-        await assert.rejects(redlock.lock(key, HOUR), { name: 'LockError' });
-        await (await lock.extend(HOUR)).unlock();
-        await redlock.lock(key, HOUR);
+        await assert.rejects(redlock.lock(key, HOUR_MS), { name: 'LockError' });
+        await (await lock.extend(HOUR_MS)).unlock();
+        await redlock.lock(key, HOUR_MS);
       };
     };
   },
@@ -188,7 +188,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
     const store = new LimitStore({
       sendCommand: (command = '', ...args: string[]) => redis.call(command, ...args) as Promise<RedisReply>,
     });
-    const app = express().use(rateLimit({ store, limit: 2, windowMs: HOUR, keyGenerator: ({ url }) => url }));
+    const app = express().use(rateLimit({ store, limit: 2, windowMs: HOUR_MS, keyGenerator: ({ url }) => url }));
     const url = await listen(target, createServer(app.use((_, response) => response.end())));
     return rateLimitWorkload(async (user) => (await fetch(`${url}/${user}`, { method: 'HEAD' })).status);
   },
@@ -208,7 +208,7 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
     await app.register(fastifyRateLimit, {
       redis: ioredis(target),
       max: 2,
-      timeWindow: HOUR,
+      timeWindow: HOUR_MS,
       keyGenerator: ({ url }) => url,
     });
     app.get('/*', () => 'ok');
@@ -216,9 +216,9 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
   },
 
   async '@socket.io/redis-adapter'(target) {
-    const start = async (node: number) => {
-      const [http, subscriber] = [createServer(), ioredis(target, node)];
-      const server = new Server(http, { adapter: createAdapter(ioredis(target, node), subscriber) });
+    const start = async (followerIndex: number) => {
+      const [http, subscriber] = [createServer(), ioredis(target, followerIndex)];
+      const server = new Server(http, { adapter: createAdapter(ioredis(target, followerIndex), subscriber) });
       await subscriber.ping();
       return { server, url: await listen(target, http) };
     };

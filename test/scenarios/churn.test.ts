@@ -12,12 +12,12 @@ const POLL_DELAYS_MS = [10, 20, 50, 100, 200];
  */
 class ChurnClient {
   readonly committed: string[] = [];
-  readonly #lab: RaftHarness;
+  readonly #harness: RaftHarness;
   readonly #pauseMs: number;
   #stopped = false;
 
-  constructor(lab: RaftHarness, clientIndex: number) {
-    this.#lab = lab;
+  constructor(harness: RaftHarness, clientIndex: number) {
+    this.#harness = harness;
     this.#pauseMs = 79 + 17 * clientIndex; // Different pauses keep the clients out of lockstep.
     this.#propose();
   }
@@ -29,13 +29,13 @@ class ChurnClient {
   #propose(): void {
     if (this.#stopped) return;
     let lastProposal: Proposal | null = null;
-    for (const id of this.#lab.ids) lastProposal = this.#lab.propose(id) ?? lastProposal;
+    for (const id of this.#harness.ids) lastProposal = this.#harness.propose(id) ?? lastProposal;
     if (lastProposal === null) this.#schedule(this.#pauseMs, () => this.#propose());
     else this.#pollForCommit(lastProposal, 0);
   }
 
   #pollForCommit(proposal: Proposal, attempt: number): void {
-    if (this.#lab.log.isApplied(proposal.value)) {
+    if (this.#harness.log.isApplied(proposal.value)) {
       this.committed.push(proposal.value);
       this.#propose();
     } else if (attempt === POLL_DELAYS_MS.length) this.#propose();
@@ -43,7 +43,7 @@ class ChurnClient {
   }
 
   #schedule(ms: number, callback: () => void): void {
-    this.#lab.sim.time.at(this.#lab.now + ms, callback);
+    this.#harness.sim.time.at(this.#harness.now + ms, callback);
   }
 }
 
@@ -54,34 +54,34 @@ for (const network of ['reliable', 'unreliable'] as const) {
       `${name}: every value that a client saw committed is in the log and in every store after 40 rounds of churn`,
       seed,
       async () => {
-        await using lab = await RaftHarness.open({ seed, replicas: 5 });
-        lab.unreliable = network === 'unreliable';
-        const clients = [0, 1, 2].map((clientIndex) => new ChurnClient(lab, clientIndex));
+        await using harness = await RaftHarness.open({ seed, replicas: 5 });
+        harness.unreliable = network === 'unreliable';
+        const clients = [0, 1, 2].map((clientIndex) => new ChurnClient(harness, clientIndex));
         for (let round = 0; round < 40; round++) {
-          if (lab.randomBool(0.2)) lab.disconnect(1 + lab.randomInt(5));
-          if (lab.randomBool(0.5)) {
-            const id = 1 + lab.randomInt(5);
-            if (lab.isUp(id)) lab.connect(id);
-            else await lab.restart(id);
+          if (harness.randomBool(0.2)) harness.disconnect(1 + harness.randomInt(5));
+          if (harness.randomBool(0.5)) {
+            const id = 1 + harness.randomInt(5);
+            if (harness.isUp(id)) harness.connect(id);
+            else await harness.restart(id);
           }
-          if (lab.randomBool(0.2)) await lab.crash(1 + lab.randomInt(5));
-          lab.run(700); // Less than an election timeout.
+          if (harness.randomBool(0.2)) await harness.crash(1 + harness.randomInt(5));
+          harness.run(700); // Less than an election timeout.
         }
-        lab.run(1_000);
-        lab.unreliable = false;
-        for (const id of lab.ids) if (!lab.isUp(id)) await lab.start(id);
-        lab.connect(...lab.ids);
+        harness.run(1_000);
+        harness.unreliable = false;
+        for (const id of harness.ids) if (!harness.isUp(id)) await harness.start(id);
+        harness.connect(...harness.ids);
         for (const client of clients) client.stop();
-        lab.run(1_000);
-        lab.commitOne(5);
+        harness.run(1_000);
+        harness.commitOne(5);
         const observedCommits = clients.flatMap(({ committed }) => committed);
         assert.ok(observedCommits.length > 50, `only ${observedCommits.length} values were committed`);
         const log = new Set(
-          Array.from({ length: lab.log.maxAppliedIndex + 1 }, (_, index) => lab.log.valuesAt(index)).flat(),
+          Array.from({ length: harness.log.maxAppliedIndex + 1 }, (_, index) => harness.log.valuesAt(index)).flat(),
         );
         for (const value of observedCommits)
           assert.ok(log.has(value), `${value} was committed but is missing from the log`);
-        lab.verify();
+        harness.verify();
       },
     );
   }

@@ -26,25 +26,25 @@ interface PendingRequest {
   readonly onResponse: (response: DecodedResponse) => void;
 }
 
-const EXECUTE_TIMEOUT_MS = 500;
+const ATTEMPT_TIMEOUT_MS = 500;
 const RETRY_DELAY_MS = 10;
 const REQUEST_ID_OFFSET = 8; // Byte offset in the frame header.
 
 export class Clerk implements Requester {
   alive = true;
-  readonly #lab: RaftHarness;
-  readonly #servers: readonly number[];
-  #serverIndex: number;
-  #session = 0; // The session id. Zero until the first write registers a session.
+  readonly #harness: RaftHarness;
+  readonly #nodeIds: readonly number[];
+  #nodeIndex: number;
+  #sessionId = 0; // The session id. Zero until the first write registers a session.
   #sequence = 0;
   #lastAttempt = 0;
   #pending: PendingRequest | null = null;
 
   /** @param nodeIds - The ids of the nodes that this client can reach. */
-  constructor(lab: RaftHarness, servers: readonly number[] = lab.ids) {
-    this.#lab = lab;
-    this.#servers = servers;
-    this.#serverIndex = lab.randomInt(servers.length);
+  constructor(harness: RaftHarness, nodeIds: readonly number[] = harness.ids) {
+    this.#harness = harness;
+    this.#nodeIds = nodeIds;
+    this.#nodeIndex = harness.randomInt(nodeIds.length);
   }
 
   /**
@@ -52,10 +52,10 @@ export class Clerk implements Requester {
    * missing key.
    */
   submit(operation: Operation, onDone: (value: string) => void): void {
-    if (operation.op !== 'get' && this.#session === 0) {
+    if (operation.op !== 'get' && this.#sessionId === 0) {
       const onRegistered = (response: DecodedResponse): void => {
         // The revision of the registration is the new session's id.
-        this.#session = response.kind === 'written' ? response.revision : 0;
+        this.#sessionId = response.kind === 'written' ? response.revision : 0;
         this.submit(operation, onDone);
       };
       this.#start(() => encodeRegisterFrame(SESSION_SECRET), onRegistered);
@@ -77,17 +77,17 @@ export class Clerk implements Requester {
     this.submit(operation, (value) => {
       result = value;
     });
-    this.#lab.runUntil(() => result !== null, `the response to ${operation.op} ${operation.key}`, timeoutMs);
+    this.#harness.runUntil(() => result !== null, `the response to ${operation.op} ${operation.key}`, timeoutMs);
     return result ?? '';
   }
 
   #encode(operation: Operation, sequence: number): Buffer {
-    const options = { deadlineMs: EXECUTE_TIMEOUT_MS };
+    const options = { deadlineMs: ATTEMPT_TIMEOUT_MS };
     if (operation.op === 'get') return readFrame([operation.key], options);
     const frame =
       operation.op === 'put' ? putFrame([operation], options) : appendFrame(operation.key, operation.value, options);
     // The last argument acknowledges all earlier writes, so the node may discard their stored results.
-    stampSession(frame, { id: this.#session, secret: SESSION_SECRET }, sequence, sequence - 1);
+    stampSession(frame, { id: this.#sessionId, secret: SESSION_SECRET }, sequence, sequence - 1);
     return frame;
   }
 
@@ -98,20 +98,20 @@ export class Clerk implements Requester {
 
   #send(): void {
     const attempt = ++this.#lastAttempt;
-    const nodeId = this.#servers[this.#serverIndex % this.#servers.length] ?? 0;
+    const nodeId = this.#nodeIds[this.#nodeIndex % this.#nodeIds.length] ?? 0;
     const frame = this.#pending?.encodeFrame();
     if (frame === undefined) return;
     frame.writeUInt32LE(attempt, REQUEST_ID_OFFSET);
     this.#transmit(() => {
-      if (this.#lab.isUp(nodeId)) this.#lab.sim.kvNode(nodeId).service.handle(frame, this);
+      if (this.#harness.isUp(nodeId)) this.#harness.sim.kvNode(nodeId).service.handle(frame, this);
     });
-    this.#schedule(EXECUTE_TIMEOUT_MS, () => this.#retry(attempt));
+    this.#schedule(ATTEMPT_TIMEOUT_MS, () => this.#retry(attempt));
   }
 
   /** Retries on the next node, unless the request has completed or a later attempt was already sent. */
   #retry(attempt: number): void {
     if (this.#pending === null || attempt !== this.#lastAttempt) return;
-    this.#serverIndex++;
+    this.#nodeIndex++;
     this.#send();
   }
 
@@ -137,11 +137,11 @@ export class Clerk implements Requester {
 
   /** Simulates the network between client and node. An unreliable network delays messages and drops 10% of them. */
   #transmit(deliver: () => void): void {
-    if (this.#lab.unreliable && this.#lab.randomBool(0.1)) return;
-    this.#schedule(0.2 + (this.#lab.unreliable ? this.#lab.randomInt(27) : 0), deliver);
+    if (this.#harness.unreliable && this.#harness.randomBool(0.1)) return;
+    this.#schedule(0.2 + (this.#harness.unreliable ? this.#harness.randomInt(27) : 0), deliver);
   }
 
   #schedule(ms: number, callback: () => void): void {
-    this.#lab.sim.time.at(this.#lab.now + ms, callback);
+    this.#harness.sim.time.at(this.#harness.now + ms, callback);
   }
 }

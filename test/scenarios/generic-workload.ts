@@ -16,7 +16,7 @@ export interface WorkloadOptions {
   readonly partitions?: boolean;
   readonly options?: Partial<KvNodeOptions>;
   /** Additional assertions to run at the end. */
-  readonly verify?: (lab: RaftHarness) => void;
+  readonly verify?: (harness: RaftHarness) => void;
 }
 
 const ROUNDS = 3;
@@ -26,7 +26,7 @@ const THINK_TIME_MS = 20;
 /** A client that is the only writer of its key, so it knows the value that each read must return. */
 class OwnKeyClient {
   readonly #clerk: Clerk;
-  readonly #lab: RaftHarness;
+  readonly #harness: RaftHarness;
   readonly #key: string;
   readonly #clientId: number;
   #appends = 0;
@@ -37,11 +37,11 @@ class OwnKeyClient {
   busy = false;
   stopped = true;
 
-  constructor(lab: RaftHarness, clientId: number) {
-    this.#lab = lab;
+  constructor(harness: RaftHarness, clientId: number) {
+    this.#harness = harness;
     this.#clientId = clientId;
     this.#key = `${clientId}`;
-    this.#clerk = new Clerk(lab);
+    this.#clerk = new Clerk(harness);
   }
 
   start(): void {
@@ -52,7 +52,7 @@ class OwnKeyClient {
   #nextOperation(): void {
     this.busy = !this.stopped;
     if (this.stopped) return;
-    const appendValue = this.#lab.randomBool(0.5) ? `x ${this.#clientId} ${this.#appends} y` : null;
+    const appendValue = this.#harness.randomBool(0.5) ? `x ${this.#clientId} ${this.#appends} y` : null;
     const { expected } = this;
     const operation: Operation =
       appendValue === null ? { op: 'get', key: this.#key } : { op: 'append', key: this.#key, value: appendValue };
@@ -63,7 +63,9 @@ class OwnKeyClient {
         this.expected += appendValue;
       }
       this.operations++;
-      this.#lab.sim.time.at(this.#lab.now + this.#lab.randomInt(THINK_TIME_MS), () => this.#nextOperation());
+      this.#harness.sim.time.at(this.#harness.now + this.#harness.randomInt(THINK_TIME_MS), () =>
+        this.#nextOperation(),
+      );
     });
   }
 
@@ -77,22 +79,22 @@ class OwnKeyClient {
  * read returns the current value.
  */
 export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> {
-  await using lab = await RaftHarness.open({
+  await using harness = await RaftHarness.open({
     seed: config.seed,
     replicas: config.replicas,
     options: config.options ?? {},
   });
-  lab.unreliable = config.unreliable ?? false;
-  const clients = Array.from({ length: config.clients }, (_, i) => new OwnKeyClient(lab, i));
-  for (let round = 0; round < ROUNDS; round++) await runRound(lab, clients, config);
-  lab.unreliable = false;
+  harness.unreliable = config.unreliable ?? false;
+  const clients = Array.from({ length: config.clients }, (_, i) => new OwnKeyClient(harness, i));
+  for (let round = 0; round < ROUNDS; round++) await runRound(harness, clients, config);
+  harness.unreliable = false;
   for (const client of clients) client.verify();
   const operations = clients.reduce((sum, client) => sum + client.operations, 0);
   // A partition lasts about as long as an election, so there is no leader most of the time.
   const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
   assert.ok(operations >= minOperations, `only ${operations} operations completed`);
-  lab.verify();
-  config.verify?.(lab);
+  harness.verify();
+  config.verify?.(harness);
 }
 
 /** A client that runs in rounds. The caller sets `stopped` to end a round, and waits for `busy` to become false. */
@@ -104,36 +106,36 @@ export interface WorkloadClient {
 
 /** Runs one round of operations under faults. Afterwards all nodes are running and connected. */
 export async function runRound(
-  lab: RaftHarness,
+  harness: RaftHarness,
   clients: readonly WorkloadClient[],
   config: Pick<WorkloadOptions, 'crash' | 'partitions'>,
 ): Promise<void> {
   for (const client of clients) client.start();
-  if (config.partitions === true) lab.run(1_000);
+  if (config.partitions === true) harness.run(1_000);
   for (
-    const end = lab.now + ROUND_MS;
-    lab.now < end;
-    lab.run(config.partitions === true ? 1_000 + lab.randomInt(200) : 1_000)
+    const end = harness.now + ROUND_MS;
+    harness.now < end;
+    harness.run(config.partitions === true ? 1_000 + harness.randomInt(200) : 1_000)
   ) {
-    if (config.partitions === true) partitionRandomly(lab);
+    if (config.partitions === true) partitionRandomly(harness);
   }
   for (const client of clients) client.stopped = true;
   if (config.partitions === true) {
-    lab.connect(...lab.ids);
-    lab.run(1_000);
+    harness.connect(...harness.ids);
+    harness.run(1_000);
   }
   if (config.crash === true) {
-    for (const id of lab.ids) await lab.crash(id);
-    lab.run(1_000);
-    await lab.restart(...lab.ids);
+    for (const id of harness.ids) await harness.crash(id);
+    harness.run(1_000);
+    await harness.restart(...harness.ids);
   }
-  lab.runUntil(() => clients.every((client) => !client.busy), 'every client to finish its operation');
+  harness.runUntil(() => clients.every((client) => !client.busy), 'every client to finish its operation');
 }
 
-function partitionRandomly(lab: RaftHarness): void {
-  const isOnFirstSide = lab.ids.map(() => lab.randomBool(0.5));
-  lab.partition(
-    lab.ids.filter((_, i) => isOnFirstSide[i]),
-    lab.ids.filter((_, i) => !isOnFirstSide[i]),
+function partitionRandomly(harness: RaftHarness): void {
+  const isOnFirstSide = harness.ids.map(() => harness.randomBool(0.5));
+  harness.partition(
+    harness.ids.filter((_, i) => isOnFirstSide[i]),
+    harness.ids.filter((_, i) => !isOnFirstSide[i]),
   );
 }

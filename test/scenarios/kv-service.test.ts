@@ -56,20 +56,20 @@ for (const seed of seeds(3011, 3012, 3013)) {
     `UnreliableOneKey3A: under message loss, appends of five clients to one key are applied once and in client order`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 3 });
-      lab.unreliable = true;
-      new Clerk(lab).call({ op: 'put', key: 'k', value: '' });
+      await using harness = await RaftHarness.open({ seed, replicas: 3 });
+      harness.unreliable = true;
+      new Clerk(harness).call({ op: 'put', key: 'k', value: '' });
       let activeClients = 5;
       for (let client = 0; client < 5; client++) {
-        const clerk = new Clerk(lab);
+        const clerk = new Clerk(harness);
         const appendNext = (n: number): void => {
           if (n === 10) activeClients--;
           else clerk.submit({ op: 'append', key: 'k', value: `x ${client} ${n} y` }, () => appendNext(n + 1));
         };
         appendNext(0);
       }
-      lab.runUntil(() => activeClients === 0, 'all clients to finish', 60_000);
-      const tokens = new Clerk(lab).call({ op: 'get', key: 'k' }).match(/x \d+ \d+ y/g) ?? [];
+      harness.runUntil(() => activeClients === 0, 'all clients to finish', 60_000);
+      const tokens = new Clerk(harness).call({ op: 'get', key: 'k' }).match(/x \d+ \d+ y/g) ?? [];
       for (let client = 0; client < 5; client++) {
         const clientTokens = tokens.filter((token) => token.startsWith(`x ${client} `));
         assert.deepEqual(clientTokens, Array.from({ length: 10 }, (_, n) => `x ${client} ${n} y`)); // biome-ignore format: one line
@@ -80,14 +80,14 @@ for (const seed of seeds(3011, 3012, 3013)) {
 }
 
 test('OnePartition3A: during a partition only the majority serves requests, and minority requests complete after it heals', async () => {
-  await using lab = await RaftHarness.open({ seed: 3021, replicas: 5 });
-  new Clerk(lab).call({ op: 'put', key: '1', value: '13' });
-  const leader = lab.waitForLeader();
-  const minority = [lab.nextId(leader), leader];
-  const majority = lab.ids.filter((id) => !minority.includes(id));
-  lab.partition(majority, minority);
+  await using harness = await RaftHarness.open({ seed: 3021, replicas: 5 });
+  new Clerk(harness).call({ op: 'put', key: '1', value: '13' });
+  const leader = harness.waitForLeader();
+  const minority = [harness.nextId(leader), leader];
+  const majority = harness.ids.filter((id) => !minority.includes(id));
+  harness.partition(majority, minority);
   const [majorityClerk, minorityWriter, minorityReader] = [majority, minority, minority].map(
-    (servers) => new Clerk(lab, servers),
+    (nodeIds) => new Clerk(harness, nodeIds),
   ) as [Clerk, Clerk, Clerk];
   majorityClerk.call({ op: 'put', key: '1', value: '14' });
   assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '14');
@@ -99,65 +99,68 @@ test('OnePartition3A: during a partition only the majority serves requests, and 
   minorityReader.submit({ op: 'get', key: '1' }, (value) => {
     read = value;
   });
-  lab.run(1_000);
+  harness.run(1_000);
   assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
   majorityClerk.call({ op: 'put', key: '1', value: '16' });
   assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '16');
   assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
 
-  lab.connect(...lab.ids);
-  lab.run(1_000);
-  lab.runUntil(() => written && read !== null, 'both minority requests to complete', 3_000);
+  harness.connect(...harness.ids);
+  harness.run(1_000);
+  harness.runUntil(() => written && read !== null, 'both minority requests to complete', 3_000);
   assert.ok(read === '15' || read === '16', `${read}`);
   assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '15');
-  lab.verify();
+  harness.verify();
 });
 
 test('a leader that was paused while a new leader was elected does not serve a stale read', async () => {
-  await using lab = await RaftHarness.open({ seed: 3031, replicas: 3 });
-  const clerk = new Clerk(lab);
+  await using harness = await RaftHarness.open({ seed: 3031, replicas: 3 });
+  const clerk = new Clerk(harness);
   clerk.call({ op: 'put', key: '1', value: 'before' });
-  const oldLeader = lab.waitForLeader();
-  const others = lab.ids.filter((id) => id !== oldLeader);
-  const { clock } = lab.sim.node(oldLeader);
-  lab.partition([oldLeader], others); // Messages sent to it during the pause are lost.
+  const oldLeader = harness.waitForLeader();
+  const others = harness.ids.filter((id) => id !== oldLeader);
+  const { clock } = harness.sim.node(oldLeader);
+  harness.partition([oldLeader], others); // Messages sent to it during the pause are lost.
   clock?.pause();
-  lab.runUntil(() => others.some((id) => lab.isLeader(id)), 'a new leader');
-  new Clerk(lab, others).call({ op: 'put', key: '1', value: 'after' });
+  harness.runUntil(() => others.some((id) => harness.isLeader(id)), 'a new leader');
+  new Clerk(harness, others).call({ op: 'put', key: '1', value: 'after' });
   let result: string | null = null;
-  new Clerk(lab, [oldLeader]).submit({ op: 'get', key: '1' }, (value) => {
+  new Clerk(harness, [oldLeader]).submit({ op: 'get', key: '1' }, (value) => {
     result = value;
   });
-  lab.run(0.2); // The read arrives at the old leader.
-  assert.ok(lab.isLeader(oldLeader), 'the old leader must not know of the new term yet');
-  lab.connect(oldLeader);
+  harness.run(0.2); // The read arrives at the old leader.
+  assert.ok(harness.isLeader(oldLeader), 'the old leader must not know of the new term yet');
+  harness.connect(oldLeader);
   clock?.resume();
-  lab.runUntil(() => result !== null, 'a response');
+  harness.runUntil(() => result !== null, 'a response');
   assert.equal(result, 'after');
 });
 
 test('a read forwarded to a deposed leader does not return a stale value', async () => {
-  await using lab = await RaftHarness.open({ seed: 3032, replicas: 5 });
-  new Clerk(lab).call({ op: 'put', key: '1', value: 'before' });
-  const oldLeader = lab.waitForLeader();
-  const follower = lab.nextId(oldLeader);
-  const others = lab.ids.filter((id) => id !== oldLeader && id !== follower);
-  lab.run(500); // Let the follower receive the write.
-  lab.partition([oldLeader, follower], others);
-  for (const id of [oldLeader, follower]) lab.sim.node(id).clock?.pause();
-  lab.runUntil(() => others.some((id) => lab.isLeader(id)), 'a new leader');
-  new Clerk(lab, others).call({ op: 'put', key: '1', value: 'after' });
-  for (const id of [oldLeader, follower]) lab.sim.node(id).clock?.resume();
-  const forwardedBefore = lab.sim.kvNode(follower).metrics().forwarded;
+  await using harness = await RaftHarness.open({ seed: 3032, replicas: 5 });
+  new Clerk(harness).call({ op: 'put', key: '1', value: 'before' });
+  const oldLeader = harness.waitForLeader();
+  const follower = harness.nextId(oldLeader);
+  const others = harness.ids.filter((id) => id !== oldLeader && id !== follower);
+  harness.run(500); // Let the follower receive the write.
+  harness.partition([oldLeader, follower], others);
+  for (const id of [oldLeader, follower]) harness.sim.node(id).clock?.pause();
+  harness.runUntil(() => others.some((id) => harness.isLeader(id)), 'a new leader');
+  new Clerk(harness, others).call({ op: 'put', key: '1', value: 'after' });
+  for (const id of [oldLeader, follower]) harness.sim.node(id).clock?.resume();
+  const forwardedBefore = harness.sim.kvNode(follower).metrics().forwarded;
   let result: string | null = null;
-  new Clerk(lab, [follower]).submit({ op: 'get', key: '1' }, (value) => {
+  new Clerk(harness, [follower]).submit({ op: 'get', key: '1' }, (value) => {
     result = value;
   });
-  lab.runUntil(() => lab.sim.kvNode(follower).metrics().forwarded > forwardedBefore, 'the read to be forwarded');
-  assert.ok(lab.isLeader(oldLeader), 'the old leader must not know of the new term yet');
-  lab.run(400);
+  harness.runUntil(
+    () => harness.sim.kvNode(follower).metrics().forwarded > forwardedBefore,
+    'the read to be forwarded',
+  );
+  assert.ok(harness.isLeader(oldLeader), 'the old leader must not know of the new term yet');
+  harness.run(400);
   assert.equal(result, null);
-  lab.connect(...lab.ids);
-  lab.runUntil(() => result !== null, 'a response');
+  harness.connect(...harness.ids);
+  harness.runUntil(() => result !== null, 'a response');
   assert.equal(result, 'after');
 });

@@ -10,28 +10,28 @@ for (const seed of seeds(2301, 2302)) {
     `Persist12C: committed entries survive a restart of all replicas, of the leader, and of a partitioned follower`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 3 });
-      lab.commitOne(3);
-      for (const id of lab.ids) await lab.crash(id);
-      await lab.restart(...lab.ids);
-      lab.commitOne(3);
+      await using harness = await RaftHarness.open({ seed, replicas: 3 });
+      harness.commitOne(3);
+      for (const id of harness.ids) await harness.crash(id);
+      await harness.restart(...harness.ids);
+      harness.commitOne(3);
 
-      const firstLeader = lab.waitForLeader();
-      await lab.restart(firstLeader);
-      lab.commitOne(3);
+      const firstLeader = harness.waitForLeader();
+      await harness.restart(firstLeader);
+      harness.commitOne(3);
 
-      const secondLeader = lab.waitForLeader();
-      lab.disconnect(secondLeader);
-      const index = lab.commitOne(2);
-      await lab.restart(secondLeader);
-      lab.runUntil(() => lab.countApplied(index) === 3, 'the restarted replica to catch up');
+      const secondLeader = harness.waitForLeader();
+      harness.disconnect(secondLeader);
+      const index = harness.commitOne(2);
+      await harness.restart(secondLeader);
+      harness.runUntil(() => harness.countApplied(index) === 3, 'the restarted replica to catch up');
 
-      const third = lab.nextId(lab.waitForLeader());
-      lab.disconnect(third);
-      lab.commitOne(2);
-      await lab.restart(third);
-      lab.commitOne(3);
-      lab.verify();
+      const third = harness.nextId(harness.waitForLeader());
+      harness.disconnect(third);
+      harness.commitOne(2);
+      await harness.restart(third);
+      harness.commitOne(3);
+      harness.verify();
     },
   );
 
@@ -39,27 +39,27 @@ for (const seed of seeds(2301, 2302)) {
     `Persist22C: five replicas keep committing while they are partitioned and restarted in rotation`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 5 });
+      await using harness = await RaftHarness.open({ seed, replicas: 5 });
       for (let round = 0; round < 5; round++) {
-        lab.commitOne(5);
-        const leader = lab.waitForLeader();
-        const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(leader, offset)) as [
+        harness.commitOne(5);
+        const leader = harness.waitForLeader();
+        const [a, b, c, d] = [1, 2, 3, 4].map((offset) => harness.nextId(leader, offset)) as [
           number,
           number,
           number,
           number,
         ];
-        lab.disconnect(a, b);
-        lab.commitOne(3);
-        lab.disconnect(leader, c, d);
-        await lab.restart(a, b);
-        lab.run(1_000);
-        await lab.restart(c);
-        lab.commitOne(3); // a and b missed the last entry, and receive it from c.
-        lab.connect(d, leader);
+        harness.disconnect(a, b);
+        harness.commitOne(3);
+        harness.disconnect(leader, c, d);
+        await harness.restart(a, b);
+        harness.run(1_000);
+        await harness.restart(c);
+        harness.commitOne(3); // a and b missed the last entry, and receive it from c.
+        harness.connect(d, leader);
       }
-      lab.commitOne(5);
-      lab.verify();
+      harness.commitOne(5);
+      harness.verify();
     },
   );
 
@@ -67,21 +67,24 @@ for (const seed of seeds(2301, 2302)) {
     `Persist32C: after the leader and a follower crash, the restarted leader commits with the lagging third replica`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 3 });
-      lab.commitOne(3);
-      const leader = lab.waitForLeader();
-      const [follower, third] = [lab.nextId(leader), lab.nextId(leader, 2)];
-      lab.disconnect(third);
-      const index = lab.commitOne(2);
-      await lab.crash(leader);
-      await lab.crash(follower);
-      lab.connect(third);
-      await lab.restart(leader);
-      lab.commitOne(2);
-      lab.runUntil(() => lab.countApplied(index) === 2, 'the third replica to receive the entry that it missed');
-      await lab.restart(follower);
-      lab.commitOne(3);
-      lab.verify();
+      await using harness = await RaftHarness.open({ seed, replicas: 3 });
+      harness.commitOne(3);
+      const leader = harness.waitForLeader();
+      const [follower, third] = [harness.nextId(leader), harness.nextId(leader, 2)];
+      harness.disconnect(third);
+      const index = harness.commitOne(2);
+      await harness.crash(leader);
+      await harness.crash(follower);
+      harness.connect(third);
+      await harness.restart(leader);
+      harness.commitOne(2);
+      harness.runUntil(
+        () => harness.countApplied(index) === 2,
+        'the third replica to receive the entry that it missed',
+      );
+      await harness.restart(follower);
+      harness.commitOne(3);
+      harness.verify();
     },
   );
 
@@ -89,21 +92,21 @@ for (const seed of seeds(2301, 2302)) {
     `Figure82C: when leaders crash with partially replicated entries, no applied entry is overwritten`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
-      lab.commitOne(1);
+      await using harness = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
+      harness.commitOne(1);
       for (let iteration = 0; iteration < 1_000; iteration++) {
         let leader = 0;
-        for (const id of lab.ids) if (lab.isUp(id) && lab.propose(id) !== null) leader = id;
-        lab.run(lab.randomBool(0.1) ? lab.randomInt(500) : lab.randomInt(13));
-        if (leader !== 0) await lab.crash(leader);
-        if (lab.ids.filter((id) => lab.isUp(id)).length >= 3) continue;
-        const id = 1 + lab.randomInt(5);
-        if (!lab.isUp(id)) await lab.restart(id);
+        for (const id of harness.ids) if (harness.isUp(id) && harness.propose(id) !== null) leader = id;
+        harness.run(harness.randomBool(0.1) ? harness.randomInt(500) : harness.randomInt(13));
+        if (leader !== 0) await harness.crash(leader);
+        if (harness.ids.filter((id) => harness.isUp(id)).length >= 3) continue;
+        const id = 1 + harness.randomInt(5);
+        if (!harness.isUp(id)) await harness.restart(id);
       }
-      for (const id of lab.ids) if (!lab.isUp(id)) await lab.restart(id);
-      lab.commitOne(5);
-      assert.ok(lab.raft(1).term > 40, `too few elections: the term is only ${lab.raft(1).term}`);
-      lab.verify();
+      for (const id of harness.ids) if (!harness.isUp(id)) await harness.restart(id);
+      harness.commitOne(5);
+      assert.ok(harness.raft(1).term > 40, `too few elections: the term is only ${harness.raft(1).term}`);
+      harness.verify();
     },
   );
 }

@@ -10,19 +10,19 @@ for (const seed of seeds(2311, 2312, 2313)) {
     `repeated power failures of all nodes with slow disks lose no acknowledged or applied entry`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 3, options: QUICK_ELECTIONS });
-      lab.commitOne(3);
+      await using harness = await RaftHarness.open({ seed, replicas: 3, options: QUICK_ELECTIONS });
+      harness.commitOne(3);
       for (let round = 0; round < 12; round++) {
-        lab.slowDisks = true;
-        for (const end = lab.now + lab.randomInt(900); lab.now < end; lab.run(lab.randomInt(10))) {
-          for (const id of lab.ids) lab.propose(id);
+        harness.slowDisks = true;
+        for (const end = harness.now + harness.randomInt(900); harness.now < end; harness.run(harness.randomInt(10))) {
+          for (const id of harness.ids) harness.propose(id);
         }
-        for (const id of lab.ids) await lab.crash(id);
-        await lab.restart(...lab.ids);
+        for (const id of harness.ids) await harness.crash(id);
+        await harness.restart(...harness.ids);
       }
-      lab.slowDisks = false;
-      lab.commitOne(3);
-      lab.verify();
+      harness.slowDisks = false;
+      harness.commitOne(3);
+      harness.verify();
     },
   );
 }
@@ -31,96 +31,96 @@ for (const seed of seeds(2311, 2312, 2313)) {
  * Runs until replica `id` has `role`. Any of `others` that campaigns first is restarted, which discards its unsynced
  * term and resets its election timer.
  */
-async function elect(lab: RaftHarness, id: number, others: readonly number[], role = 'leader'): Promise<void> {
-  for (const end = lab.now + 60_000; lab.raft(id).role !== role && lab.now < end; lab.run(0.2)) {
-    for (const other of others) if (lab.raft(other).role !== 'follower') await lab.restart(other);
+async function elect(harness: RaftHarness, id: number, others: readonly number[], role = 'leader'): Promise<void> {
+  for (const end = harness.now + 60_000; harness.raft(id).role !== role && harness.now < end; harness.run(0.2)) {
+    for (const other of others) if (harness.raft(other).role !== 'follower') await harness.restart(other);
   }
-  assert.equal(lab.raft(id).role, role, lab.sim.describe());
+  assert.equal(harness.raft(id).role, role, harness.sim.describe());
 }
 
 test('a vote that is not durable elects no leader, so the voter can safely vote again in that term after a crash', async () => {
-  await using lab = await RaftHarness.open({ seed: 2315, replicas: 3 });
-  lab.commitOne(3);
-  const [voter, firstCandidate] = [lab.waitForLeader(), lab.nextId(lab.waitForLeader())];
-  const secondCandidate = lab.ids.find((id) => id !== voter && id !== firstCandidate) ?? 0;
-  await lab.crash(voter);
-  lab.disconnect(secondCandidate);
-  await lab.restart(voter);
-  await elect(lab, firstCandidate, [voter], 'preCandidate');
-  lab.stallDisk(voter);
-  await elect(lab, firstCandidate, [], 'candidate');
-  const { term } = lab.raft(firstCandidate);
-  lab.run(300);
+  await using harness = await RaftHarness.open({ seed: 2315, replicas: 3 });
+  harness.commitOne(3);
+  const [voter, firstCandidate] = [harness.waitForLeader(), harness.nextId(harness.waitForLeader())];
+  const secondCandidate = harness.ids.find((id) => id !== voter && id !== firstCandidate) ?? 0;
+  await harness.crash(voter);
+  harness.disconnect(secondCandidate);
+  await harness.restart(voter);
+  await elect(harness, firstCandidate, [voter], 'preCandidate');
+  harness.stallDisk(voter);
+  await elect(harness, firstCandidate, [], 'candidate');
+  const { term } = harness.raft(firstCandidate);
+  harness.run(300);
   assert.deepEqual(
-    [lab.isLeader(firstCandidate), lab.raft(voter).term],
+    [harness.isLeader(firstCandidate), harness.raft(voter).term],
     [false, term],
     'a leader was elected with a vote that is not durable',
   );
-  await lab.crash(voter);
-  lab.disconnect(firstCandidate);
-  lab.connect(secondCandidate);
-  await lab.restart(voter);
-  await elect(lab, secondCandidate, [voter]);
+  await harness.crash(voter);
+  harness.disconnect(firstCandidate);
+  harness.connect(secondCandidate);
+  await harness.restart(voter);
+  await elect(harness, secondCandidate, [voter]);
   assert.equal(
-    lab.raft(secondCandidate).term,
+    harness.raft(secondCandidate).term,
     term,
     'the second candidate must win the term in which the first one campaigned',
   );
-  lab.connect(firstCandidate);
-  lab.commitOne(3);
-  lab.verify();
+  harness.connect(firstCandidate);
+  harness.commitOne(3);
+  harness.verify();
 });
 
 test('Figure 8: an entry from an earlier term is not committed by reaching a majority, and can still be overwritten', async () => {
   // One entry per append, so that the old entry can arrive without an entry of the leader's current term.
-  await using lab = await RaftHarness.open({ seed: 2321, replicas: 5, options: { limits: { appendBytesMax: 1 } } });
-  lab.commitOne(5);
-  const s1 = lab.waitForLeader();
-  const [s2, s3, s4, s5] = [1, 2, 3, 4].map((offset) => lab.nextId(s1, offset)) as [number, number, number, number];
+  await using harness = await RaftHarness.open({ seed: 2321, replicas: 5, options: { limits: { appendBytesMax: 1 } } });
+  harness.commitOne(5);
+  const s1 = harness.waitForLeader();
+  const [s2, s3, s4, s5] = [1, 2, 3, 4].map((offset) => harness.nextId(s1, offset)) as [number, number, number, number];
 
   // (a) s1 is the leader, and replicates its entry only to s2.
-  lab.disconnect(s3, s4, s5);
-  const oldProposal = lab.propose(s1);
+  harness.disconnect(s3, s4, s5);
+  const oldProposal = harness.propose(s1);
   assert.ok(oldProposal !== null);
-  const index = lab.waitForEntryId(oldProposal)?.index ?? 0;
-  lab.runUntil(() => lab.raft(s2).durableIndex >= index, 'the old entry to reach s2');
+  const index = harness.waitForEntryId(oldProposal)?.index ?? 0;
+  harness.runUntil(() => harness.raft(s2).durableIndex >= index, 'the old entry to reach s2');
 
   // (b) s1 crashes. s5 is elected by s3 and s4, and appends an entry that reaches no other replica.
-  await lab.crash(s1);
-  lab.disconnect(s2);
-  lab.shouldDrop = (message) => message.type === 'append' && message.from === s5;
-  lab.connect(s3, s4, s5);
-  await elect(lab, s5, [s3, s4]);
-  lab.run(20);
-  const newerTerm = lab.raft(s5).termAt(index);
-  assert.equal(newerTerm, lab.raft(s5).term);
-  await lab.crash(s5);
+  await harness.crash(s1);
+  harness.disconnect(s2);
+  harness.shouldDrop = (message) => message.type === 'append' && message.from === s5;
+  harness.connect(s3, s4, s5);
+  await elect(harness, s5, [s3, s4]);
+  harness.run(20);
+  const newerTerm = harness.raft(s5).termAt(index);
+  assert.equal(newerTerm, harness.raft(s5).term);
+  await harness.crash(s5);
 
   // (c) s1 restarts and is elected. It replicates its old entry to s3, but appends with later entries are dropped.
   // Appends that do not match the follower's log are delivered, so that the leader can find the point of divergence.
-  lab.shouldDrop = (message) =>
+  harness.shouldDrop = (message) =>
     message.type === 'append' &&
     message.from === s1 &&
     message.last > index &&
-    lab.raft(message.to).termAt(message.index) === message.logTerm;
-  lab.disconnect(s4);
-  await lab.restart(s1);
-  lab.connect(s2);
-  await elect(lab, s1, [s2, s3]);
-  lab.runUntil(() => lab.raft(s3).durableIndex >= index, 'the old entry to reach s3');
-  lab.run(300);
-  assert.deepEqual([s1, s2, s3].map((id) => lab.raft(id).termAt(index)), [1, 1, 1].map(() => oldProposal.term)); // biome-ignore format: one line
-  assert.equal(lab.countApplied(index), 0, 'the old entry must not be applied, although a majority has it');
+    harness.raft(message.to).termAt(message.index) === message.logTerm;
+  harness.disconnect(s4);
+  await harness.restart(s1);
+  harness.connect(s2);
+  await elect(harness, s1, [s2, s3]);
+  harness.runUntil(() => harness.raft(s3).durableIndex >= index, 'the old entry to reach s3');
+  harness.run(300);
+  assert.deepEqual([s1, s2, s3].map((id) => harness.raft(id).termAt(index)), [1, 1, 1].map(() => oldProposal.term)); // biome-ignore format: one line
+  assert.equal(harness.countApplied(index), 0, 'the old entry must not be applied, although a majority has it');
 
   // (d) s1 crashes and s5 restarts. The entry of s5 has the higher term, so s5 is elected and overwrites the old entry.
-  await lab.crash(s1);
-  lab.shouldDrop = () => false;
-  await lab.restart(s5);
-  lab.connect(s4);
-  await elect(lab, s5, [s2, s3, s4]);
-  await lab.restart(s1);
-  lab.commitOne(5);
-  assert.deepEqual(lab.ids.map((id) => lab.raft(id).termAt(index)), lab.ids.map(() => newerTerm)); // biome-ignore format: one line
-  assert.equal(lab.log.isApplied(oldProposal.value), false);
-  lab.verify();
+  await harness.crash(s1);
+  harness.shouldDrop = () => false;
+  await harness.restart(s5);
+  harness.connect(s4);
+  await elect(harness, s5, [s2, s3, s4]);
+  await harness.restart(s1);
+  harness.commitOne(5);
+  assert.deepEqual(harness.ids.map((id) => harness.raft(id).termAt(index)), harness.ids.map(() => newerTerm)); // biome-ignore format: one line
+  assert.equal(harness.log.isApplied(oldProposal.value), false);
+  harness.verify();
 });

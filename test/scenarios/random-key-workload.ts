@@ -13,18 +13,18 @@ class RandomKeyClient implements WorkloadClient {
   stopped = true;
   busy = false;
   #writeCount = 0;
-  readonly #lab: RaftHarness;
+  readonly #harness: RaftHarness;
   readonly #clientId: number;
   readonly #keyCount: number;
   readonly #history: HistoryRecorder;
   readonly #clerk: Clerk;
 
-  constructor(lab: RaftHarness, clientId: number, keyCount: number, history: HistoryRecorder) {
-    this.#lab = lab;
+  constructor(harness: RaftHarness, clientId: number, keyCount: number, history: HistoryRecorder) {
+    this.#harness = harness;
     this.#clientId = clientId;
     this.#keyCount = keyCount;
     this.#history = history;
-    this.#clerk = new Clerk(lab);
+    this.#clerk = new Clerk(harness);
   }
 
   start(): void {
@@ -36,18 +36,20 @@ class RandomKeyClient implements WorkloadClient {
     this.busy = !this.stopped;
     if (this.stopped) return;
     const operation = this.#randomOperation();
-    const op = this.#history.call(this.#clientId, inputOf(operation), this.#lab.now);
+    const op = this.#history.call(this.#clientId, inputOf(operation), this.#harness.now);
     this.#clerk.submit(operation, (value) => {
-      this.#history.returned(op, operation.op === 'get' ? { entries: [{ value }] } : {}, this.#lab.now);
-      this.#lab.sim.time.at(this.#lab.now + this.#lab.randomInt(THINK_TIME_MS), () => this.#nextOperation());
+      this.#history.returned(op, operation.op === 'get' ? { entries: [{ value }] } : {}, this.#harness.now);
+      this.#harness.sim.time.at(this.#harness.now + this.#harness.randomInt(THINK_TIME_MS), () =>
+        this.#nextOperation(),
+      );
     });
   }
 
   #randomOperation(): Operation {
-    const key = `${this.#lab.randomInt(this.#keyCount)}`;
+    const key = `${this.#harness.randomInt(this.#keyCount)}`;
     const value = `x ${this.#clientId} ${this.#writeCount} y`;
-    if (this.#lab.randomBool(0.5)) return { op: 'append', key, value: this.#countWrite(value) };
-    return this.#lab.randomBool(0.1) ? { op: 'put', key, value: this.#countWrite(value) } : { op: 'get', key };
+    if (this.#harness.randomBool(0.5)) return { op: 'append', key, value: this.#countWrite(value) };
+    return this.#harness.randomBool(0.1) ? { op: 'put', key, value: this.#countWrite(value) } : { op: 'get', key };
   }
 
   #countWrite(value: string): string {
@@ -62,30 +64,30 @@ function inputOf(operation: Operation): Input {
 
 /** Runs three rounds of operations on random keys under faults, and asserts that the recorded history is linearizable. */
 export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<void> {
-  await using lab = await RaftHarness.open({
+  await using harness = await RaftHarness.open({
     seed: config.seed,
     replicas: config.replicas,
     options: config.options ?? {},
   });
-  lab.unreliable = config.unreliable ?? false;
+  harness.unreliable = config.unreliable ?? false;
   const history = new HistoryRecorder();
-  const setupClerk = new Clerk(lab);
+  const setupClerk = new Clerk(harness);
   for (let key = 0; key < config.clients; key++) {
     const operation = { op: 'put', key: `${key}`, value: '' } as const;
-    const op = history.call(config.clients, operation, lab.now);
+    const op = history.call(config.clients, operation, harness.now);
     setupClerk.call(operation);
-    history.returned(op, {}, lab.now);
+    history.returned(op, {}, harness.now);
   }
   const clients = Array.from(
     { length: config.clients },
-    (_, i) => new RandomKeyClient(lab, i, config.clients, history),
+    (_, i) => new RandomKeyClient(harness, i, config.clients, history),
   );
-  for (let round = 0; round < 3; round++) await runRound(lab, clients, config);
+  for (let round = 0; round < 3; round++) await runRound(harness, clients, config);
   const operations = history.operations();
   assert.ok(operations.length > 200, `only ${operations.length} operations completed`);
   const verdict = checkHistory(operations);
   assert.ok(verdict.ok, explain(verdict));
-  lab.unreliable = false;
-  lab.verify();
-  config.verify?.(lab);
+  harness.unreliable = false;
+  harness.verify();
+  config.verify?.(harness);
 }

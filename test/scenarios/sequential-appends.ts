@@ -14,16 +14,16 @@ export async function appendSequentially(
   seed: number,
   options: Partial<KvNodeOptions> = {},
 ): Promise<{ compacted: boolean }> {
-  await using lab = await RaftHarness.open({ seed, replicas: 3, options });
-  const clerk = new Clerk(lab);
+  await using harness = await RaftHarness.open({ seed, replicas: 3, options });
+  const clerk = new Clerk(harness);
   clerk.call({ op: 'get', key: 'x' });
-  const start = lab.now;
+  const start = harness.now;
   let expected = '';
   for (let i = 0; i < APPENDS; i++) {
     clerk.call({ op: 'append', key: 'x', value: `x 0 ${i} y` });
     expected += `x 0 ${i} y`;
   }
-  assert.ok(lab.now - start < APPENDS * APPEND_MS_MAX, `${lab.now - start} ms`);
+  assert.ok(harness.now - start < APPENDS * APPEND_MS_MAX, `${harness.now - start} ms`);
   assert.equal(clerk.call({ op: 'get', key: 'x' }), expected);
-  return { compacted: lab.raft(lab.waitForLeader()).firstIndex > 1 };
+  return { compacted: harness.raft(harness.waitForLeader()).firstIndex > 1 };
 }

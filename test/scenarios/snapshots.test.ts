@@ -47,8 +47,8 @@ const CASES: readonly InstallCase[] = [
 ];
 
 /** Estimates the size of a replica's log from its number of entries. */
-function logBytes(lab: RaftHarness, id: number): number {
-  const { firstIndex, lastIndex } = lab.raft(id);
+function logBytes(harness: RaftHarness, id: number): number {
+  const { firstIndex, lastIndex } = harness.raft(id);
   return (lastIndex - firstIndex + 1) * VALUE_BYTES;
 }
 
@@ -59,37 +59,37 @@ for (const { name, fault, unreliable } of CASES) {
       `${name}: with ${faultDescription}, the log stays within twice its limit and all replicas converge`,
       seed,
       async () => {
-        await using lab = await RaftHarness.open({ seed, replicas: 3, options: SMALL_LOG });
-        lab.unreliable = unreliable;
-        lab.commitOne(3, { bytes: VALUE_BYTES });
+        await using harness = await RaftHarness.open({ seed, replicas: 3, options: SMALL_LOG });
+        harness.unreliable = unreliable;
+        harness.commitOne(3, { bytes: VALUE_BYTES });
         for (let round = 0; round < 30; round++) {
-          const leader = lab.waitForLeader();
-          const victim = round % 3 === 1 ? leader : lab.nextId(leader);
-          if (fault === 'partitioned') lab.disconnect(victim);
-          if (fault === 'crashed') await lab.crash(victim);
-          if (fault !== 'none') lab.commitOne(2, { bytes: VALUE_BYTES });
-          const sender = fault === 'none' || victim !== leader ? leader : lab.waitForLeader();
+          const leader = harness.waitForLeader();
+          const victim = round % 3 === 1 ? leader : harness.nextId(leader);
+          if (fault === 'partitioned') harness.disconnect(victim);
+          if (fault === 'crashed') await harness.crash(victim);
+          if (fault !== 'none') harness.commitOne(2, { bytes: VALUE_BYTES });
+          const sender = fault === 'none' || victim !== leader ? leader : harness.waitForLeader();
           for (let i = 0; i < 11; i++) {
-            lab.propose(sender, VALUE_BYTES);
-            lab.run(5);
+            harness.propose(sender, VALUE_BYTES);
+            harness.run(5);
           }
-          lab.commitOne(2, { bytes: VALUE_BYTES });
-          lab.run(100); // Let the store flush and the log be compacted.
+          harness.commitOne(2, { bytes: VALUE_BYTES });
+          harness.run(100); // Let the store flush and the log be compacted.
           // The extra MiB allows for one WAL segment.
-          for (const id of lab.ids) {
-            if (lab.isUp(id))
+          for (const id of harness.ids) {
+            if (harness.isUp(id))
               assert.ok(
-                logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB,
-                `${logBytes(lab, id)} bytes of log on node ${id}`,
+                logBytes(harness, id) <= 2 * MAX_LOG_BYTES + MiB,
+                `${logBytes(harness, id)} bytes of log on node ${id}`,
               );
           }
-          if (fault === 'partitioned') lab.connect(victim);
-          if (fault === 'crashed') await lab.restart(victim);
-          if (fault !== 'none') lab.commitOne(3, { bytes: VALUE_BYTES });
+          if (fault === 'partitioned') harness.connect(victim);
+          if (fault === 'crashed') await harness.restart(victim);
+          if (fault !== 'none') harness.commitOne(3, { bytes: VALUE_BYTES });
         }
-        lab.unreliable = false;
-        lab.verify();
-        const installed = lab.ids.map((id) => lab.sim.kvNode(id).metrics().snapshotsInstalled);
+        harness.unreliable = false;
+        harness.verify();
+        const installed = harness.ids.map((id) => harness.sim.kvNode(id).metrics().snapshotsInstalled);
         if (fault === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
       },
     );
@@ -97,19 +97,19 @@ for (const { name, fault, unreliable } of CASES) {
 }
 
 test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can then form a quorum', async () => {
-  await using lab = await RaftHarness.open({ seed: 5201, replicas: 3, options: SMALL_LOG });
-  const clerk = new Clerk(lab);
+  await using harness = await RaftHarness.open({ seed: 5201, replicas: 3, options: SMALL_LOG });
+  const clerk = new Clerk(harness);
   clerk.call({ op: 'put', key: 'a', value: 'A' });
-  const [nodeA, nodeB, nodeC] = lab.ids as [number, number, number];
-  lab.partition([nodeA, nodeB], [nodeC]);
-  const firstClerk = new Clerk(lab, [nodeA, nodeB]);
+  const [nodeA, nodeB, nodeC] = harness.ids as [number, number, number];
+  harness.partition([nodeA, nodeB], [nodeC]);
+  const firstClerk = new Clerk(harness, [nodeA, nodeB]);
   for (let i = 0; i < 50; i++) firstClerk.call({ op: 'put', key: `${i}`, value: `${i}${'x'.repeat(VALUE_BYTES)}` });
-  lab.run(1_000);
+  harness.run(1_000);
   firstClerk.call({ op: 'put', key: 'b', value: 'B' });
-  for (const id of [nodeA, nodeB]) assert.ok(logBytes(lab, id) <= 3 * MAX_LOG_BYTES, `${logBytes(lab, id)}`);
+  for (const id of [nodeA, nodeB]) assert.ok(logBytes(harness, id) <= 3 * MAX_LOG_BYTES, `${logBytes(harness, id)}`);
 
-  lab.partition([nodeA, nodeC], [nodeB]);
-  const secondClerk = new Clerk(lab, [nodeA, nodeC]);
+  harness.partition([nodeA, nodeC], [nodeB]);
+  const secondClerk = new Clerk(harness, [nodeA, nodeC]);
   secondClerk.call({ op: 'put', key: 'c', value: 'C' });
   secondClerk.call({ op: 'put', key: 'd', value: 'D' });
   for (const [key, value] of [
@@ -121,8 +121,8 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
     // biome-ignore format: a table
     assert.ok(secondClerk.call({ op: 'get', key }).startsWith(value), key);
   }
-  assert.ok(lab.sim.kvNode(nodeC).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
-  lab.connect(...lab.ids);
+  assert.ok(harness.sim.kvNode(nodeC).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
+  harness.connect(...harness.ids);
   clerk.call({ op: 'put', key: 'e', value: 'E' });
   for (const [key, value] of [
     ['c', 'C'],
@@ -132,7 +132,7 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
     // biome-ignore format: a table
     assert.ok(clerk.call({ op: 'get', key }).startsWith(value), key);
   }
-  lab.verify();
+  harness.verify();
 });
 
 const RECOVERY_CASES: readonly (Omit<WorkloadOptions, 'seed'> & { readonly name: string })[] = [
@@ -148,9 +148,9 @@ const RECOVERY_CASES: readonly (Omit<WorkloadOptions, 'seed'> & { readonly name:
 
 const WITH_COMPACTION = {
   options: TINY_LOG,
-  verify: (lab: RaftHarness) =>
+  verify: (harness: RaftHarness) =>
     assert.ok(
-      lab.ids.some((id) => lab.raft(id).firstIndex > 1),
+      harness.ids.some((id) => harness.raft(id).firstIndex > 1),
       'no log was compacted',
     ),
 };
@@ -175,23 +175,23 @@ for (const seed of seeds(5401)) {
 }
 
 test('SnapshotSize3B: during 400 writes to one key, the size of every log stays bounded', async () => {
-  await using lab = await RaftHarness.open({ seed: 5501, replicas: 3, options: TINY_LOG });
-  const clerk = new Clerk(lab);
+  await using harness = await RaftHarness.open({ seed: 5501, replicas: 3, options: TINY_LOG });
+  const clerk = new Clerk(harness);
   for (let i = 0; i < 200; i++) {
     for (const value of ['0', '1']) {
       clerk.call({ op: 'put', key: 'x', value });
       assert.equal(clerk.call({ op: 'get', key: 'x' }), value);
     }
-    for (const id of lab.ids) {
-      const { firstIndex, lastIndex } = lab.raft(id);
+    for (const id of harness.ids) {
+      const { firstIndex, lastIndex } = harness.raft(id);
       assert.ok(
         (lastIndex - firstIndex + 1) * RECORD_BYTES_MIN <= 3 * 16 * KiB,
         `${lastIndex - firstIndex + 1} entries`,
       );
     }
   }
-  lab.run(1_000);
-  assert.ok(lab.ids.every((id) => lab.raft(id).firstIndex > 1));
+  harness.run(1_000);
+  assert.ok(harness.ids.every((id) => harness.raft(id).firstIndex > 1));
 });
 
 test('Speed3B: with log compaction, 1,000 sequential appends still take less than 5 ms each', async () => {

@@ -6,29 +6,29 @@ import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';
 import { RaftHarness } from '../support/simulated/raft-harness.js';
 
 /** Commits one write, and returns its latency in milliseconds. */
-function write(lab: RaftHarness, leader: number): number {
-  const start = lab.now;
-  const proposal = lab.propose(leader);
+function write(harness: RaftHarness, leader: number): number {
+  const start = harness.now;
+  const proposal = harness.propose(leader);
   assert.ok(proposal !== null);
-  lab.runUntil(() => lab.outcomeOf(proposal) === 'written', 'the response');
-  return lab.now - start;
+  harness.runUntil(() => harness.outcomeOf(proposal) === 'written', 'the response');
+  return harness.now - start;
 }
 
 async function open(seed: number, followerDelayMs = DEFAULT_NODE_LIMITS.followerDelayMs): Promise<RaftHarness> {
-  const lab = await RaftHarness.open({ seed, replicas: 3, options: { limits: { followerDelayMs } } });
-  lab.commitOne(3);
-  lab.run(500);
-  return lab;
+  const harness = await RaftHarness.open({ seed, replicas: 3, options: { limits: { followerDelayMs } } });
+  harness.commitOne(3);
+  harness.run(500);
+  return harness;
 }
 
 test('with thrifty replication, sequential writes need fewer messages and still reach all replicas', async () => {
   const messagesWith = async (followerDelayMs: number): Promise<number> => {
-    await using lab = await open(6101, followerDelayMs);
-    const [leader, before] = [lab.waitForLeader(), lab.trafficSince()];
-    for (let i = 0; i < 100; i++) write(lab, leader);
-    const { messages } = lab.trafficSince(before);
-    lab.run(2 * followerDelayMs + 5);
-    for (const id of lab.ids) assert.equal(lab.raft(id).durableIndex, lab.raft(leader).lastIndex);
+    await using harness = await open(6101, followerDelayMs);
+    const [leader, before] = [harness.waitForLeader(), harness.trafficSince()];
+    for (let i = 0; i < 100; i++) write(harness, leader);
+    const { messages } = harness.trafficSince(before);
+    harness.run(2 * followerDelayMs + 5);
+    for (const id of harness.ids) assert.equal(harness.raft(id).durableIndex, harness.raft(leader).lastIndex);
     return messages;
   };
   const [thrifty, eager] = [await messagesWith(40), await messagesWith(0)];
@@ -37,11 +37,11 @@ test('with thrifty replication, sequential writes need fewer messages and still 
 
 for (const followerOffset of [1, 2]) {
   test(`when the disk of follower ${followerOffset} stalls, at most one write is delayed, by about followerDelayMs`, async () => {
-    await using lab = await open(6102, 20);
-    const leader = lab.waitForLeader();
-    for (let i = 0; i < 3; i++) write(lab, leader);
-    lab.stallDisk(lab.nextId(leader, followerOffset));
-    const slowWrites = Array.from({ length: 100 }, () => write(lab, leader)).filter((ms) => ms > 10);
+    await using harness = await open(6102, 20);
+    const leader = harness.waitForLeader();
+    for (let i = 0; i < 3; i++) write(harness, leader);
+    harness.stallDisk(harness.nextId(leader, followerOffset));
+    const slowWrites = Array.from({ length: 100 }, () => write(harness, leader)).filter((ms) => ms > 10);
     assert.ok(slowWrites.length <= 1 && slowWrites.every((ms) => ms <= 30), `${slowWrites}`);
   });
 }

@@ -11,21 +11,21 @@ for (const seed of seeds(2401, 2402, 2403)) {
     `UnreliableAgree2C: with 10% message loss, 245 proposals, five at a time, each commit within 10 s`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 5 });
-      lab.unreliable = true;
+      await using harness = await RaftHarness.open({ seed, replicas: 5 });
+      harness.unreliable = true;
       let pending: CommitAttempt[] = [];
       for (let round = 1; round < 50; round++) {
-        const awaited = lab.startCommit(1);
-        pending.push(...Array.from({ length: 4 }, () => lab.startCommit(1)));
+        const awaited = harness.startCommit(1);
+        pending.push(...Array.from({ length: 4 }, () => harness.startCommit(1)));
         // `poll()` returns the entry's index once it is applied, and 0 until then.
-        while (awaited.poll() === 0) lab.run(5);
-        pending = pending.filter((agreement) => agreement.poll() === 0);
+        while (awaited.poll() === 0) harness.run(5);
+        pending = pending.filter((attempt) => attempt.poll() === 0);
       }
-      while (pending.some((agreement) => agreement.poll() === 0)) lab.run(5);
-      lab.unreliable = false;
-      lab.commitOne(5);
-      assert.ok(lab.log.maxAppliedIndex >= 49);
-      lab.verify();
+      while (pending.some((attempt) => attempt.poll() === 0)) harness.run(5);
+      harness.unreliable = false;
+      harness.commitOne(5);
+      assert.ok(harness.log.maxAppliedIndex >= 49);
+      harness.verify();
     },
   );
 
@@ -33,23 +33,23 @@ for (const seed of seeds(2401, 2402, 2403)) {
     `Figure8Unreliable2C: under leader changes, message loss and reordering, no applied entry is overwritten`,
     seed,
     async () => {
-      await using lab = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
-      lab.unreliable = true;
-      lab.commitOne(1);
+      await using harness = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
+      harness.unreliable = true;
+      harness.commitOne(1);
       for (let iteration = 0; iteration < 1_000; iteration++) {
-        if (iteration === 200) lab.longReordering = true;
+        if (iteration === 200) harness.longReordering = true;
         let leader = 0;
-        for (const id of lab.ids) if (lab.propose(id) !== null) leader = id;
-        lab.run(lab.randomBool(0.1) ? lab.randomInt(500) : lab.randomInt(13));
-        if (leader !== 0 && lab.randomBool(0.5)) lab.disconnect(leader);
-        if (lab.ids.filter((id) => lab.isConnected(id)).length >= 3) continue;
-        lab.connect(1 + lab.randomInt(5));
+        for (const id of harness.ids) if (harness.propose(id) !== null) leader = id;
+        harness.run(harness.randomBool(0.1) ? harness.randomInt(500) : harness.randomInt(13));
+        if (leader !== 0 && harness.randomBool(0.5)) harness.disconnect(leader);
+        if (harness.ids.filter((id) => harness.isConnected(id)).length >= 3) continue;
+        harness.connect(1 + harness.randomInt(5));
       }
-      lab.connect(...lab.ids);
-      lab.commitOne(5);
-      assert.ok(lab.raft(1).term > 20, `too few elections: the term is only ${lab.raft(1).term}`);
-      lab.unreliable = false;
-      lab.verify();
+      harness.connect(...harness.ids);
+      harness.commitOne(5);
+      assert.ok(harness.raft(1).term > 20, `too few elections: the term is only ${harness.raft(1).term}`);
+      harness.unreliable = false;
+      harness.verify();
     },
   );
 }

@@ -32,9 +32,9 @@ function collectEvents(watch: Watch<string, string>): string[] {
 }
 
 /** Returns the cursor of a watch's first batch, and ends the watch. */
-async function cursorOf(store: ShardedHarness, watch: Watch<string, string>): Promise<string> {
+async function cursorOf(harness: ShardedHarness, watch: Watch<string, string>): Promise<string> {
   const batches = watch.batches()[Symbol.asyncIterator]();
-  const { value } = await store.runUntilDone(batches.next());
+  const { value } = await harness.runUntilDone(batches.next());
   await batches.return?.();
   return value.cursor;
 }
@@ -44,30 +44,30 @@ for (const seed of seeds(1, 2)) {
     'a watch delivers every change once and in order across splits, moves and power failures',
     seed,
     async () => {
-      await using store = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
-      const watcher = (await store.connect()).as('utf8', 'utf8');
-      const cursor = await cursorOf(store, watcher.watch({ gte: '2', lt: '8' }));
+      await using harness = await ShardedHarness.open({ seed, nodes: 3, splits: '' });
+      const watcher = (await harness.connect()).as('utf8', 'utf8');
+      const cursor = await cursorOf(harness, watcher.watch({ gte: '2', lt: '8' }));
       const liveEvents = collectEvents(watcher.watch({ gte: '2', lt: '8', cursor }));
       let [rounds, isWriting] = [0, true];
       const writing = (async () => {
         for (; isWriting; rounds++)
-          await Promise.all([...DIGIT_KEYS.map((key) => store.textKv.increment(key)), store.sleep(50)]);
+          await Promise.all([...DIGIT_KEYS.map((key) => harness.textKv.increment(key)), harness.sleep(50)]);
       })();
-      store.unreliable = true;
-      for (const key of '51937') await store.runUntilDone(store.cluster.split(key));
-      store.unreliable = false;
-      await store.crash(1, 2, 3);
-      await store.start(1, 2, 3);
-      const newNodes = [await store.addNode(), await store.addNode(), await store.addNode()];
-      for (const { id } of (await store.fetchShards()).shards)
-        await store.runUntilDone(store.cluster.move(id, newNodes));
+      harness.unreliable = true;
+      for (const key of '51937') await harness.runUntilDone(harness.cluster.split(key));
+      harness.unreliable = false;
+      await harness.crash(1, 2, 3);
+      await harness.start(1, 2, 3);
+      const newNodes = [await harness.addNode(), await harness.addNode(), await harness.addNode()];
+      for (const { id } of (await harness.fetchShards()).shards)
+        await harness.runUntilDone(harness.cluster.move(id, newNodes));
       isWriting = false;
-      await store.runUntilDone(writing);
+      await harness.runUntilDone(writing);
       // The nodes that now serve the shards received their change logs in snapshots.
       const replayedEvents = collectEvents(
-        (await store.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }),
+        (await harness.connect()).as('utf8', 'utf8').watch({ gte: '2', lt: '8', cursor }),
       );
-      await store.runFor(3_000);
+      await harness.runFor(3_000);
       const expected = [...'234567'].flatMap((key) => Array.from({ length: rounds }, (_, i) => `${key}=${i + 1}`));
       for (const events of [liveEvents, replayedEvents])
         assert.deepEqual(
@@ -79,22 +79,22 @@ for (const seed of seeds(1, 2)) {
 }
 
 test('a watch with initial: true misses nothing when keys change and the shard splits between its initial pages', async () => {
-  await using store = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '' });
-  const kv = store.textKv;
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 3, splits: '' });
+  const kv = harness.textKv;
   for (const key of DIGIT_KEYS)
-    for (const suffix of 'abcd') await store.runUntilDone(kv.put(key + suffix, ' '.repeat(50_000)));
+    for (const suffix of 'abcd') await harness.runUntilDone(kv.put(key + suffix, ' '.repeat(50_000)));
   const batches = kv.watch({ initial: true }).batches()[Symbol.asyncIterator]();
   const valuesByKey = new Map<string, string[]>();
   const splits = [...'8145'];
   let [round, readyCount] = [0, 0];
   while (readyCount === 0 || DIGIT_KEYS.some((key) => valuesByKey.get(key)?.at(-1) !== `${round}`)) {
-    for (const { type, key, value } of (await store.runUntilDone(batches.next())).value.changes) {
+    for (const { type, key, value } of (await harness.runUntilDone(batches.next())).value.changes) {
       if (type === 'put') valuesByKey.set(key, [...(valuesByKey.get(key) ?? []), value.trim()]);
       else assert.deepEqual([type, ++readyCount, valuesByKey.size], ['ready', 1, 50]);
     }
     if (round === splits.length) continue;
-    await store.runUntilDone(store.cluster.split(splits[round++] ?? ''));
-    await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => kv.increment(key))));
+    await harness.runUntilDone(harness.cluster.split(splits[round++] ?? ''));
+    await harness.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => kv.increment(key))));
   }
   // A counter must show consecutive values up to 4. Every other key must appear exactly once.
   for (const [key, values] of valuesByKey)
@@ -102,22 +102,22 @@ test('a watch with initial: true misses nothing when keys change and the shard s
 });
 
 test('an idle watch outlives the change log retention, while an expired cursor gets ERAFT_HISTORY_LOST or a reset', async () => {
-  await using store = await ShardedHarness.open({
+  await using harness = await ShardedHarness.open({
     seed: 4,
     nodes: 3,
     splits: '',
     options: { heartbeatIntervalMs: 1_000, electionTimeoutMs: 5_000 },
   });
-  const kv = store.textKv;
-  const cursor = await cursorOf(store, kv.watch({ key: 'k' }));
+  const kv = harness.textKv;
+  const cursor = await cursorOf(harness, kv.watch({ key: 'k' }));
   const idleWatchEvents = collectEvents(kv.watch({ key: 'k' }));
   for (let ms = 0; ms < 2.2 * LIMITS.changeLogRetentionMs; ms += 5_000) {
-    await store.runUntilDone(kv.put('other', ''));
-    store.sim.run(5_000);
+    await harness.runUntilDone(kv.put('other', ''));
+    harness.sim.run(5_000);
   }
-  await store.runUntilDone(kv.put('k', 'v'));
+  await harness.runUntilDone(kv.put('k', 'v'));
   const resumedWatchEvents = [false, true].map((initial) => collectEvents(kv.watch({ key: 'k', cursor, initial })));
-  await store.runFor(2_000);
+  await harness.runFor(2_000);
   assert.deepEqual(
     [idleWatchEvents, ...resumedWatchEvents],
     [['k=v'], ['ERAFT_HISTORY_LOST'], ['reset', 'k=v', 'ready']],
@@ -125,93 +125,95 @@ test('an idle watch outlives the change log retention, while an expired cursor g
 });
 
 test('a watch ends when its signal aborts, its iterator returns, or its client closes', async () => {
-  await using store = await ShardedHarness.open({ seed: 5, nodes: 3, splits: '5' });
+  await using harness = await ShardedHarness.open({ seed: 5, nodes: 3, splits: '5' });
   const abortController = new AbortController();
-  const aborted = collectEvents(store.textKv.watch({ signal: abortController.signal }));
-  const [returnedIterator, closedIterator] = [1, 2].map(() => store.textKv.watch()[Symbol.asyncIterator]());
+  const aborted = collectEvents(harness.textKv.watch({ signal: abortController.signal }));
+  const [returnedIterator, closedIterator] = [1, 2].map(() => harness.textKv.watch()[Symbol.asyncIterator]());
   const finalResults = Promise.all([returnedIterator?.next(), closedIterator?.next()]);
-  await store.runFor(100);
+  await harness.runFor(100);
   abortController.abort();
-  await store.runUntilDone(Promise.resolve(returnedIterator?.return?.()));
-  await store.runUntilDone(store.client.close());
+  await harness.runUntilDone(Promise.resolve(returnedIterator?.return?.()));
+  await harness.runUntilDone(harness.client.close());
   assert.deepEqual([aborted, (await finalResults).map((end) => end?.done)], [['ERAFT_ABORTED'], [true, true]]);
 });
 
 test('a key expires on time without writes, across a split and a restart, and downtime does not count toward its TTL', async () => {
-  await using store = await ShardedHarness.open({ seed: 6, nodes: 3, splits: '' });
-  const kv = store.textKv;
-  await store.runUntilDone(kv.put('soon', '', { ttlMs: 20 }));
-  await store.runFor(20);
-  assert.equal(await store.runUntilDone(kv.has('soon')), false);
-  await store.runUntilDone(kv.put('z', '1', { ttlMs: 100_000 }));
-  await store.runUntilDone(store.cluster.split('m'));
-  store.sim.run(85_000);
-  await store.crash(1, 2, 3);
-  store.sim.run(60_000);
-  await store.start(1, 2, 3);
+  await using harness = await ShardedHarness.open({ seed: 6, nodes: 3, splits: '' });
+  const kv = harness.textKv;
+  await harness.runUntilDone(kv.put('soon', '', { ttlMs: 20 }));
+  await harness.runFor(20);
+  assert.equal(await harness.runUntilDone(kv.has('soon')), false);
+  await harness.runUntilDone(kv.put('z', '1', { ttlMs: 100_000 }));
+  await harness.runUntilDone(harness.cluster.split('m'));
+  harness.sim.run(85_000);
+  await harness.crash(1, 2, 3);
+  harness.sim.run(60_000);
+  await harness.start(1, 2, 3);
   const events = collectEvents(kv.watch({ key: 'z', initial: true }));
-  await store.runFor(14_000);
+  await harness.runFor(14_000);
   assert.deepEqual(events, ['z=1', 'ready']);
-  await store.runUntil(() => events.includes('z gone'), 'the key to expire', 15_000);
+  await harness.runUntil(() => events.includes('z gone'), 'the key to expire', 15_000);
 });
 
 for (const splits of ['', 'm']) {
   test(`leadership transfers do not extend a TTL ${splits === '' ? 'in an unsharded store' : 'in a sharded store'}`, async () => {
-    await using store = await ShardedHarness.open({ seed: 8, nodes: 3, splits });
-    await store.runUntilDone(store.textKv.put('z', '', { ttlMs: 12_000 }));
+    await using harness = await ShardedHarness.open({ seed: 8, nodes: 3, splits });
+    await harness.runUntilDone(harness.textKv.put('z', '', { ttlMs: 12_000 }));
     for (let round = 0; round < 4; round++) {
-      await store.runFor(4_000);
-      const { id, leader } = (await store.fetchShards()).shards.at(-1) ?? assert.fail();
-      await store.runUntilDone(store.cluster.lead(((leader ?? 0) % 3) + 1, { shard: splits === '' ? undefined : id }));
+      await harness.runFor(4_000);
+      const { id, leader } = (await harness.fetchShards()).shards.at(-1) ?? assert.fail();
+      await harness.runUntilDone(
+        harness.cluster.lead(((leader ?? 0) % 3) + 1, { shard: splits === '' ? undefined : id }),
+      );
     }
-    assert.equal(await store.runUntilDone(store.textKv.has('z')), false);
+    assert.equal(await harness.runUntilDone(harness.textKv.has('z')), false);
   });
 }
 
 test('a watch keeps delivering changes while the disk of any one node is stalled', async () => {
-  await using store = await ShardedHarness.open({ seed: 9, nodes: 3 });
-  const events = collectEvents((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
-  await store.runUntil(() => events.includes('ready'), 'the ready event');
-  for (const id of store.sim.ids) {
-    store.sim.node(id).isDiskStalled = true;
+  await using harness = await ShardedHarness.open({ seed: 9, nodes: 3 });
+  const events = collectEvents((await harness.connect()).as('utf8', 'utf8').watch({ initial: true }));
+  await harness.runUntil(() => events.includes('ready'), 'the ready event');
+  for (const id of harness.sim.ids) {
+    harness.sim.node(id).isDiskStalled = true;
     for (const value of [`${id}a`, `${id}b`]) {
-      await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => store.textKv.put(key, value))));
-      await store.runUntil(
+      await harness.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => harness.textKv.put(key, value))));
+      await harness.runUntil(
         () => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)),
         `all changes to ${value}`,
         8_000,
       );
     }
-    store.sim.node(id).isDiskStalled = false;
-    await store.runFor(2_000);
+    harness.sim.node(id).isDiskStalled = false;
+    await harness.runFor(2_000);
   }
 });
 
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
-  await using store = await ShardedHarness.open({ seed: 11, nodes: 1, splits: '' });
-  await store.runUntilDone(store.textKv.put('k', '', { ttlMs: 100 }));
+  await using harness = await ShardedHarness.open({ seed: 11, nodes: 1, splits: '' });
+  await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 100 }));
   t.mock.method(NativeStateMachine.prototype, 'findExpired', () => assert.fail('injected failure'));
-  await store.runFor(1_000);
-  const { failure } = store.sim.node(1);
+  await harness.runFor(1_000);
+  const { failure } = harness.sim.node(1);
   assert.equal(failure?.code, 'ERAFT_FAILED');
   assertMentions(failure.message, 'injected failure');
 });
 
 test('a watch fails over from a node that is partitioned from the other nodes', async () => {
-  await using store = await ShardedHarness.open({ seed: 7, nodes: 3 });
-  const events = collectEvents((await store.connect()).as('utf8', 'utf8').watch({ initial: true }));
+  await using harness = await ShardedHarness.open({ seed: 7, nodes: 3 });
+  const events = collectEvents((await harness.connect()).as('utf8', 'utf8').watch({ initial: true }));
   const write = async (value: string): Promise<void> => {
-    await store.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => store.textKv.put(key, value))));
-    await store.runUntil(
+    await harness.runUntilDone(Promise.all(DIGIT_KEYS.map((key) => harness.textKv.put(key, value))));
+    await harness.runUntil(
       () => DIGIT_KEYS.every((key) => events.includes(`${key}=${value}`)),
       `all changes to ${value}`,
       15_000,
     );
-    await store.runFor(1_500);
+    await harness.runFor(1_500);
   };
   for (const value of 'abc') await write(value);
-  const { hub, ids } = store.sim;
-  const isolatedNode = (store.sim.leader() % 3) + 1;
+  const { hub, ids } = harness.sim;
+  const isolatedNode = (harness.sim.leader() % 3) + 1;
   hub.partition(
     [isolatedNode],
     ids.filter((id) => id !== isolatedNode),
@@ -221,32 +223,32 @@ test('a watch fails over from a node that is partitioned from the other nodes', 
 
 for (const nodes of [1, 3]) {
   test(`a graceful restart of the leader does not extend a TTL in a ${nodes}-node cluster`, async () => {
-    await using store = await ShardedHarness.open({ seed: 8, nodes, splits: '' });
+    await using harness = await ShardedHarness.open({ seed: 8, nodes, splits: '' });
     await assert.rejects(
-      store.textKv.put('k', '', { ttl: 5_000 } as object),
+      harness.textKv.put('k', '', { ttl: 5_000 } as object),
       goldenError('ttl instead of ttlMs', TypeError, { mentions: ['ttl', 'ttlMs'] }),
     );
-    await store.runUntilDone(store.textKv.put('k', '', { ttlMs: 9_000 }));
-    await store.runFor(8_000);
-    const leader = store.sim.leader();
-    await store.runUntilDone(store.sim.kvNode(leader).transferLeadership());
-    await store.crash(leader);
-    await store.start(leader);
-    await store.runFor(2_000);
-    assert.equal(await store.runUntilDone(store.textKv.has('k')), false);
+    await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 9_000 }));
+    await harness.runFor(8_000);
+    const leader = harness.sim.leader();
+    await harness.runUntilDone(harness.sim.kvNode(leader).transferLeadership());
+    await harness.crash(leader);
+    await harness.start(leader);
+    await harness.runFor(2_000);
+    assert.equal(await harness.runUntilDone(harness.textKv.has('k')), false);
   });
 }
 
 test('aborted watches promptly stop counting toward watchesMax', async () => {
-  await using store = await ShardedHarness.open({ seed: 9, nodes: 3, splits: '', serverLimits: { watchesMax: 4 } });
+  await using harness = await ShardedHarness.open({ seed: 9, nodes: 3, splits: '', serverLimits: { watchesMax: 4 } });
   for (let round = 0; round < 5; round++) {
     const abortController = new AbortController();
     // Use new keys, because a change to an old key would also free its watch slot.
     const keys = [...'abcd'].map((letter) => `${letter}${round}`);
-    const events = keys.map((key) => collectEvents(store.textKv.watch({ key, signal: abortController.signal })));
-    for (const key of keys) await store.runUntilDone(store.textKv.put(key, 'x'));
-    await store.runUntil(() => events.every(({ length }) => length === 1), `the changes of round ${round}`, 2_000);
-    await store.runFor(10); // Let each watch send its request for the next change.
+    const events = keys.map((key) => collectEvents(harness.textKv.watch({ key, signal: abortController.signal })));
+    for (const key of keys) await harness.runUntilDone(harness.textKv.put(key, 'x'));
+    await harness.runUntil(() => events.every(({ length }) => length === 1), `the changes of round ${round}`, 2_000);
+    await harness.runFor(10); // Let each watch send its request for the next change.
     abortController.abort();
   }
 });

@@ -32,14 +32,14 @@ for (const backendKind of HTTP_BACKENDS) {
   describe(`backend ${backendKind}: HTTP`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('the handler receives the method, path, query and headers unchanged', async () => {
       const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
-        const seen = [
+        const received = [
           incoming.method,
           incoming.path,
           incoming.query,
           incoming.header('if-match'),
           incoming.header('if-none-match'),
         ];
-        response.send(201, { 'X-Test': 'a' }, JSON.stringify(seen));
+        response.send(201, { 'X-Test': 'a' }, JSON.stringify(received));
       };
       await withBackend({ onRequest }, async (backend) => {
         const result = await http(backend.port, '/v1/kv/a%2Fb//c%20%00?x=1&y', {

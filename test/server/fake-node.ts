@@ -25,7 +25,7 @@ export interface PendingFrame {
   respond(bytes?: number): void;
 }
 
-const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
+const SAMPLE_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
 export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
@@ -126,8 +126,8 @@ export class FakeNode implements ServedNode, ServedService {
       role: 'leader',
       term: 5,
       rejected: { ERAFT_DISK_FULL: 2 },
-      commitSeconds: EMPTY_HISTOGRAM,
-      batchCommands: EMPTY_HISTOGRAM,
+      commitSeconds: SAMPLE_HISTOGRAM,
+      batchCommands: SAMPLE_HISTOGRAM,
       peers: [],
       storage: undefined,
     } as MetricsSnapshot;

@@ -6,11 +6,11 @@ import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { errorResponse } from '../../ts/server/http/problem.js';
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 
-const text = readFileSync('docs/http.md', 'utf8');
+const httpDocs = readFileSync('docs/http.md', 'utf8');
 
 test('every error code maps to the HTTP status that docs/http.md lists for it', () => {
   const documented = new Map<string, number>();
-  for (const [, status, codes] of text.matchAll(/^\| (\d{3}) \| (.*) \|$/gm)) {
+  for (const [, status, codes] of httpDocs.matchAll(/^\| (\d{3}) \| (.*) \|$/gm)) {
     for (const [, code] of (codes ?? '').matchAll(/`(ERAFT_[A-Z_]+)`/g)) {
       assert.ok(code !== undefined && !documented.has(code), `${code} is listed more than once`);
       documented.set(code, Number(status));
@@ -22,9 +22,9 @@ test('every error code maps to the HTTP status that docs/http.md lists for it', 
 });
 
 test('an error body has code, outcome and retryable; an unknown outcome is retryable only with an Idempotency-Key', () => {
-  const errorBody = (repeatable: boolean): Record<string, unknown> => {
+  const errorBody = (hasIdempotencyKey: boolean): Record<string, unknown> => {
     const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'lost', { leader: { id: 2, address: 'a:1' } });
-    return JSON.parse(String(errorResponse(error, repeatable).body));
+    return JSON.parse(String(errorResponse(error, hasIdempotencyKey).body));
   };
   const leader = { id: 2, address: 'a:1' };
   const expected = { code: 'ERAFT_OUTCOME_UNKNOWN', message: 'lost', outcome: 'unknown', retryable: false, leader };
@@ -36,6 +36,6 @@ test('an error body has code, outcome and retryable; an unknown outcome is retry
 
 test("docs/http.md states the server's default limits", () => {
   const formatNumber = (value: number): string => value.toLocaleString('en-US');
-  assert.ok(text.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
-  assert.ok(text.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
+  assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
+  assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
 });

@@ -50,14 +50,14 @@ for (const backend of HTTP_BACKENDS) {
     test('a key with dot segments is not normalized when it is passed as a query parameter', () =>
       withServedNode(backend, async ({ server: { port } }) => {
         const url = `http://127.0.0.1:${port}/v1/kv`;
-        const dotted = `${url}?key=${encodeURIComponent('a/../b')}`;
+        const dottedUrl = `${url}?key=${encodeURIComponent('a/../b')}`;
         assert.equal((await fetch(`${url}/b`, { method: 'PUT', body: 'precious' })).status, 200);
-        assert.equal((await fetch(dotted, { method: 'PUT', body: 'dotted' })).status, 200);
-        assert.equal(await (await fetch(dotted)).text(), 'dotted');
+        assert.equal((await fetch(dottedUrl, { method: 'PUT', body: 'dotted' })).status, 200);
+        assert.equal(await (await fetch(dottedUrl)).text(), 'dotted');
         assert.equal(await (await fetch(`${url}/b`)).text(), 'precious');
-        assert.equal((await fetch(`${dotted}&op=increment`, { method: 'POST' })).status, 409);
-        assert.equal((await fetch(dotted, { method: 'DELETE' })).status, 200);
-        assert.equal((await fetch(dotted)).status, 404);
+        assert.equal((await fetch(`${dottedUrl}&op=increment`, { method: 'POST' })).status, 409);
+        assert.equal((await fetch(dottedUrl, { method: 'DELETE' })).status, 200);
+        assert.equal((await fetch(dottedUrl)).status, 404);
         assert.equal((await fetch(url)).status, 400);
       }));
 
@@ -116,9 +116,9 @@ for (const backend of HTTP_BACKENDS) {
       withServedNode(backend, async ({ server: { port }, node }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
         const { snapshots } = node.service;
-        const backup = snapshots.streamSnapshot.bind(snapshots);
+        const originalStreamSnapshot = snapshots.streamSnapshot.bind(snapshots);
         snapshots.streamSnapshot = async function* (group) {
-          for await (const bytes of backup(group)) {
+          for await (const bytes of originalStreamSnapshot(group)) {
             yield bytes;
             throw new Error('injected read error');
           }

@@ -23,7 +23,7 @@ interface ErrorBody {
   readonly bytesMax?: number;
 }
 
-const utf8 = (source: string): Buffer => Buffer.from(source);
+const utf8 = (text: string): Buffer => Buffer.from(text);
 
 /** Returns V8's error message for invalid JSON, which differs between Node.js versions. */
 function jsonSyntaxError(source: string): string {
@@ -231,12 +231,12 @@ for (const backend of HTTP_BACKENDS) {
           assert.deepEqual([response.status, response.json.code], [status, code], `${method} ${path.slice(0, 40)}`);
           assert.ok('outcome' in response.json && response.json.message.length > 0);
         }
-        const largest = `/v1/kv/${'%6b'.repeat(LIMITS.keyBytesMax)}`;
+        const longestKeyPath = `/v1/kv/${'%6b'.repeat(LIMITS.keyBytesMax)}`;
         assert.equal(
-          (await http(port, largest, { method: 'PUT', body: Buffer.alloc(LIMITS.valueBytesMax) })).status,
+          (await http(port, longestKeyPath, { method: 'PUT', body: Buffer.alloc(LIMITS.valueBytesMax) })).status,
           200,
         );
-        assert.equal((await http(port, largest)).body.length, LIMITS.valueBytesMax);
+        assert.equal((await http(port, longestKeyPath)).body.length, LIMITS.valueBytesMax);
       }));
 
     test('the status, health, readiness and metrics endpoints report a healthy leader', () =>
@@ -274,8 +274,8 @@ for (const backend of HTTP_BACKENDS) {
         const server = await Server.listen({ server: backend });
         // Node 2 never starts, so there is no quorum.
         const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:9' };
-        const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
-        server.serve(replica);
+        const node = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
+        server.serve(node);
         const { port } = server;
         const put = await httpJson<ErrorBody>(port, '/v1/kv/a?timeout=100', { method: 'PUT', body: 'x' });
         assert.deepEqual([put.status, put.json.code], [503, 'ERAFT_UNAVAILABLE']);
@@ -288,7 +288,7 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await http(port, '/ready')).status, 503);
         assert.equal((await http(port, '/health')).status, 200);
         await server.close();
-        await replica.close();
+        await node.close();
       }));
 
     test('concurrent requests over the limit get 429', () =>

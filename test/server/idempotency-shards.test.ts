@@ -64,6 +64,6 @@ test('the group id in an idempotency key defaults to 1, and an invalid one is re
   const suffix = `5-${'1'.repeat(16)}-1`;
   assert.equal(parseIdempotencyKey(`7.${suffix}`)?.group, 7);
   assert.equal(parseIdempotencyKey(suffix)?.group, 1);
-  for (const bad of ['0.', '.', '4294967296.', '1.2.'])
-    assert.throws(() => parseIdempotencyKey(bad + suffix), { code: 'ERAFT_BAD_REQUEST' });
+  for (const invalidPrefix of ['0.', '.', '4294967296.', '1.2.'])
+    assert.throws(() => parseIdempotencyKey(invalidPrefix + suffix), { code: 'ERAFT_BAD_REQUEST' });
 });

@@ -31,12 +31,12 @@ async function openSession(port: number): Promise<string> {
   return opened.json.session;
 }
 
-function write(port: number, key: string, method: string, path: string, body = ''): Promise<JsonResponse> {
-  return httpJson<ResponseBody>(port, path, { method, body, headers: { 'Idempotency-Key': key } });
+function write(port: number, idempotencyKey: string, method: string, path: string, body = ''): Promise<JsonResponse> {
+  return httpJson<ResponseBody>(port, path, { method, body, headers: { 'Idempotency-Key': idempotencyKey } });
 }
 
-function increment(port: number, key: string): Promise<JsonResponse> {
-  return write(port, key, 'POST', '/v1/kv/n?op=increment', '5');
+function increment(port: number, idempotencyKey: string): Promise<JsonResponse> {
+  return write(port, idempotencyKey, 'POST', '/v1/kv/n?op=increment', '5');
 }
 
 for (const backend of HTTP_BACKENDS) {
@@ -95,7 +95,7 @@ for (const backend of HTTP_BACKENDS) {
         const unknownSession = await increment(port, `1000${sessionId}-1`);
         assert.deepEqual([unknownSession.status, unknownSession.json.code], [409, 'ERAFT_SESSION_EXPIRED']);
         const zeroSecret = '0'.repeat(16);
-        for (const bad of [
+        for (const malformedKey of [
           '6f1c3a52-uuid',
           '1',
           '1-1',
@@ -104,8 +104,8 @@ for (const backend of HTTP_BACKENDS) {
           `1-${zeroSecret}-1`,
           `${'9'.repeat(17)}${sessionId}-1`,
         ]) {
-          const refused = await increment(port, bad);
-          assert.deepEqual([refused.status, refused.json.code], [400, 'ERAFT_BAD_REQUEST'], bad);
+          const refused = await increment(port, malformedKey);
+          assert.deepEqual([refused.status, refused.json.code], [400, 'ERAFT_BAD_REQUEST'], malformedKey);
         }
         assert.equal((await http(port, '/v1/kv/n')).status, 404);
         for (let n = 1; n <= 40; n += 1) assert.equal((await increment(port, `${sessionId}-${n}`)).status, 200);

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { checkOrigin } from '../../ts/server/http/origin.js';
 
 const originHeaders = (origin: string, host = origin.replace(/.*\/\//, '')) => ({ origin, host });
-const fetchMetadata = (relation: string, dest = 'empty') => ({ 'sec-fetch-site': relation, 'sec-fetch-dest': dest });
+const fetchMetadata = (site: string, dest = 'empty') => ({ 'sec-fetch-site': site, 'sec-fetch-dest': dest });
 
 /** Each case has the source of a request, whether it is allowed, and its headers. The node advertises db1:2460. */
 const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [

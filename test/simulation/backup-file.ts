@@ -12,7 +12,7 @@ export interface BackupEntry {
 
 const HEADER_BYTES_OFFSET = 12;
 const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration, which the key range follows
-const BOUND_LENGTHS_OFFSET = 124;
+const KEY_LENGTHS_OFFSET = 124;
 const CONF_OFFSET = 128;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
@@ -45,7 +45,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
 
 /** Returns the key range of the snapshot that starts at `offset`. One u32 packs the two keys' lengths, 15 bits each. */
 function readKeyRange(file: Buffer, offset: number): { readonly start: string; readonly end: string } {
-  const lengths = file.readUInt32LE(offset + BOUND_LENGTHS_OFFSET);
+  const lengths = file.readUInt32LE(offset + KEY_LENGTHS_OFFSET);
   const startKeyOffset = offset + CONF_OFFSET + file.readUInt32LE(offset + CONF_LENGTH_OFFSET);
   const endKeyOffset = startKeyOffset + (lengths & 0x7fff);
   return {

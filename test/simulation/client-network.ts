@@ -33,7 +33,7 @@ export interface ClientNetworkOptions {
   readonly limits: ServerLimits;
   readonly random: () => number;
   /** Makes the simulator run pending promise continuations before virtual time advances. */
-  readonly onPromiseSettled: () => void;
+  readonly requestMicrotaskDrain: () => void;
 }
 
 export class ClientNetwork {
@@ -52,7 +52,7 @@ export class ClientNetwork {
     serve: (node, request, response) => this.listenersOf(node).request(request, response),
     traceBytes: (from, to, bytes) => this.options.trace.recordFrame(from, to, bytes),
     unregister: (connection) => this.unregister(connection),
-    onPromiseSettled: () => this.options.onPromiseSettled(),
+    requestMicrotaskDrain: () => this.options.requestMicrotaskDrain(),
   };
 
   constructor(options: ClientNetworkOptions) {
@@ -104,8 +104,15 @@ export class ClientNetwork {
     if (kvNode === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
     let listeners = this.#listeners.get(clock);
     if (listeners === undefined) {
-      const { limits, random, checker, onPromiseSettled } = this.options;
-      listeners = new SimulatedListeners({ service: kvNode.service, clock, random, limits, checker, onPromiseSettled });
+      const { limits, random, checker, requestMicrotaskDrain } = this.options;
+      listeners = new SimulatedListeners({
+        service: kvNode.service,
+        clock,
+        random,
+        limits,
+        checker,
+        requestMicrotaskDrain,
+      });
       this.#listeners.set(clock, listeners);
     }
     return listeners;

@@ -117,7 +117,7 @@ export class CoordinationWorkload {
       await stepper.runFor(1_000);
     }
     this.stop();
-    stepper.onPromiseSettled();
+    stepper.requestMicrotaskDrain();
   }
 
   stop(): void {

@@ -43,7 +43,7 @@ test('recovering the durable state plus any prefix of the pending writes is acce
     [[1, 2, 2], hardState(2, 3)],
   ];
   for (const [entries, vote] of legal)
-    assert.equal(createImage().checkAndRestart(recoveredState(entries, vote)), '', entries.join());
+    assert.equal(createImage().checkAndReset(recoveredState(entries, vote)), '', entries.join());
 });
 
 test('recovering with a lost entry, a lost vote or an entry that was never written is rejected', () => {
@@ -56,7 +56,7 @@ test('recovering with a lost entry, a lost vote or an entry that was never writt
     [[2, 2, 2], hardState(2, 3), 'first entry of another term'],
   ];
   for (const [entries, vote, label] of illegal) {
-    const violation = createImage().checkAndRestart(recoveredState(entries, vote));
+    const violation = createImage().checkAndReset(recoveredState(entries, vote));
     assert.notEqual(violation, '', label);
     assertGolden(label, violation);
   }
@@ -66,25 +66,25 @@ test('a vote may become durable before the entries that were submitted with it',
   const image = createImage();
   image.markDurable(1, 2);
   assert.deepEqual([image.durableHardState.term, image.durableHardState.vote, image.durable.length], [2, 3, 2]);
-  assert.equal(image.checkAndRestart(recoveredState([1, 1], hardState(2, 3))), '');
-  assertGolden('vote that was never cast', createImage().checkAndRestart(recoveredState([1, 1], hardState(3, 1))));
+  assert.equal(image.checkAndReset(recoveredState([1, 1], hardState(2, 3))), '');
+  assertGolden('vote that was never cast', createImage().checkAndReset(recoveredState([1, 1], hardState(3, 1))));
 });
 
 test('a log truncated at a corruption may end with an entry that was later overwritten', () => {
   const repairedState = recoveredState([1, 1], hardState(2, 3));
   const image = createImage();
   image.markDurable(2, 2);
-  assert.equal(image.afterSalvage(repairedState).checkAndRestart(repairedState), '');
-  assert.notEqual(image.checkAndRestart(repairedState), '');
+  assert.equal(image.truncatedAtCorruption(repairedState).checkAndReset(repairedState), '');
+  assert.notEqual(image.checkAndReset(repairedState), '');
   const impossibleState = recoveredState([1, 3], hardState(2, 3));
-  assert.notEqual(image.afterSalvage(impossibleState).checkAndRestart(impossibleState), '');
+  assert.notEqual(image.truncatedAtCorruption(impossibleState).checkAndReset(impossibleState), '');
 });
 
 test('only the entries after the compacted prefix are compared', () => {
   const image = createImage();
   image.markDurable(2, 2);
   const recovered = { ...recoveredState([], hardState(2, 3)), lastIndex: 3, compactedIndex: 2, compactedTerm: 2 };
-  assert.equal(image.checkAndRestart({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
+  assert.equal(image.checkAndReset({ ...recovered, termRuns: new Float64Array([3, 2]) }), '');
 });
 
 test('a corrupt log may recover to a snapshot only if its installation had started', () => {
@@ -93,10 +93,10 @@ test('a corrupt log may recover to a snapshot only if its installation had start
   const image = createImage();
   image.markDurable(2, 2);
   assert.notEqual(
-    image.afterSalvage(repairedState).checkAndRestart(repairedState),
+    image.truncatedAtCorruption(repairedState).checkAndReset(repairedState),
     '',
     'no snapshot installation has started yet',
   );
   image.beginInstall(snapshot);
-  assert.equal(image.afterSalvage(repairedState).checkAndRestart(repairedState), '');
+  assert.equal(image.truncatedAtCorruption(repairedState).checkAndReset(repairedState), '');
 });

@@ -219,7 +219,7 @@ export class DiskImage {
    * Returns the image of a log that recovery truncated at a corruption: the surviving prefix and the recovered hard
    * state.
    */
-  afterSalvage(recovered: RecoveredLog): DiskImage {
+  truncatedAtCorruption(recovered: RecoveredLog): DiskImage {
     const { lastIndex, compactedIndex, term, vote, commit } = recovered;
     const image = new DiskImage();
     image.#everSubmitted = this.#everSubmitted;
@@ -248,7 +248,7 @@ export class DiskImage {
    *
    * @returns A description of the mismatch, or '' if there is none.
    */
-  checkAndRestart(recovered: RecoveredLog): string {
+  checkAndReset(recovered: RecoveredLog): string {
     const error = this.checkDurableState(
       recovered.term,
       recovered.vote,

@@ -32,7 +32,7 @@ export interface HttpNetwork {
    * Makes the simulator run pending promise continuations, such as those of the HTTP handler, before virtual time
    * advances.
    */
-  onPromiseSettled(): void;
+  requestMicrotaskDrain(): void;
 }
 
 /** Sends the request on construction. Calls `done` with the response, or with null if the connection breaks. */
@@ -54,7 +54,7 @@ export class HttpExchange extends SimulatedConnection {
       network.traceBytes(-this.client, this.node.id, Buffer.from(JSON.stringify(request)));
       this.#response = new SimulatedResponse((response) => this.#respond(response));
       network.serve(this.node, new SimulatedRequest(request), this.#response);
-      network.onPromiseSettled();
+      network.requestMicrotaskDrain();
     });
   }
 
@@ -65,7 +65,7 @@ export class HttpExchange extends SimulatedConnection {
     this.#network.unregister(this);
     this.notifyServer(() => {
       this.#response?.onClientClosed();
-      this.#network.onPromiseSettled();
+      this.#network.requestMicrotaskDrain();
     });
   }
 

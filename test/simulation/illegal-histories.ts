@@ -37,16 +37,16 @@ interface RejectedOptions {
 
 /** Defines one test for each history, in a suite that is named after `category`. */
 export function testRejected(
-  kind: string,
+  category: string,
   cases: readonly IllegalHistory[],
   { alsoWithoutRevisions, assertGolden }: RejectedOptions,
 ): void {
-  suite(`rejected, ${kind}`, () => {
+  suite(`rejected, ${category}`, () => {
     for (const { name, history, options = {}, needsRevisions } of cases) {
       test(name, () => {
         const verdict = checkHistory(history, options);
         assert.ok(!verdict.ok && verdict.kind === 'illegal', explain(verdict));
-        assertGolden(`${kind}: ${name}`, verdict.violation);
+        assertGolden(`${category}: ${name}`, verdict.violation);
         assert.doesNotMatch(verdict.violation, /\n/);
         // The verdict must blame one operation, and list it among those involved in the violation.
         assert.ok(verdict.operation !== null && verdict.related.includes(verdict.operation));

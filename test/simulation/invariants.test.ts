@@ -178,7 +178,7 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     const fake = fixture.fake(2);
     for (const restored of [['2/1'], []]) {
       fake.lostImage = fake.image;
-      fake.image = fake.lostImage.afterSalvage(recoveredUpTo(1));
+      fake.image = fake.lostImage.truncatedAtCorruption(recoveredUpTo(1));
       fake.multiRaft.isRepairingLog = true;
       fake.node.repairing = true;
       fixture.checker.onRecovered(fake.replica, recoveredUpTo(1));

@@ -21,7 +21,7 @@ export interface ListenersDeps {
   /** Observes the frames between the HTTP API and the key-value service. */
   readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
   /** Makes the simulator run pending promise continuations before virtual time advances. */
-  readonly onPromiseSettled: () => void;
+  readonly requestMicrotaskDrain: () => void;
 }
 
 export class SimulatedListeners {
@@ -33,7 +33,7 @@ export class SimulatedListeners {
 
   constructor(deps: ListenersDeps) {
     this.#deps = deps;
-    const { service, clock, random, limits, onPromiseSettled } = deps;
+    const { service, clock, random, limits, requestMicrotaskDrain } = deps;
     const defer = (run: () => void): void => {
       if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#flush());
     };
@@ -43,7 +43,7 @@ export class SimulatedListeners {
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, /* isLoopbackOnly */ true);
-    const clientClock = notifyingClock(clock, onPromiseSettled);
+    const clientClock = drainingClock(clock, requestMicrotaskDrain);
     const checkedService = observedService(deps);
     // The HTTP API reaches the service through an in-process client.
     const kv = new KeyValueClient({
@@ -68,16 +68,16 @@ export class SimulatedListeners {
   request(request: BackendRequest, response: BackendResponse): void {
     this.http.handleRequest(request, response);
     const isBackup = request.path === '/v1/snapshot';
-    if (isBackup) this.#settleUntilDone();
+    if (isBackup) this.#drainMicrotasksUntilIdle();
   }
 
   /**
    * Lets promise continuations run every virtual millisecond until no request is in flight. A backup needs this,
    * because it advances through a chain of promises that no simulated event signals.
    */
-  #settleUntilDone(): void {
-    this.#deps.onPromiseSettled();
-    if (this.http.stats.inFlight > 0) this.#deps.clock.after(1, () => this.#settleUntilDone());
+  #drainMicrotasksUntilIdle(): void {
+    this.#deps.requestMicrotaskDrain();
+    if (this.http.stats.inFlight > 0) this.#deps.clock.after(1, () => this.#drainMicrotasksUntilIdle());
   }
 
   /** Shuts down gracefully: sends the pending responses, then closes the connections. */
@@ -95,15 +95,15 @@ export class SimulatedListeners {
 }
 
 /** Wraps `clock` so that `requestMicrotaskDrain` is called after each of its callbacks. */
-function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
-  const withNotification = (run: () => void) => (): void => {
+function drainingClock(clock: Clock, requestMicrotaskDrain: () => void): Clock {
+  const withDrain = (run: () => void) => (): void => {
     run();
-    onPromiseSettled();
+    requestMicrotaskDrain();
   };
   return {
     now: () => clock.now(),
-    after: (ms, run) => clock.after(ms, withNotification(run)),
-    endOfTurn: (run) => clock.endOfTurn(withNotification(run)),
+    after: (ms, run) => clock.after(ms, withDrain(run)),
+    endOfTurn: (run) => clock.endOfTurn(withDrain(run)),
   };
 }
 
@@ -111,7 +111,7 @@ function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
  * Wraps the service to report each request and response to the checker. A response may resolve a promise, so it also
  * requests a microtask drain.
  */
-function observedService({ service, checker, onPromiseSettled }: ListenersDeps): FrameService {
+function observedService({ service, checker, requestMicrotaskDrain }: ListenersDeps): FrameService {
   return {
     handle: (frame, connection) => {
       checker.onRequest(connection, frame);
@@ -126,7 +126,7 @@ function observedService({ service, checker, onPromiseSettled }: ListenersDeps):
         reply: (response) => {
           checker.onResponse(connection, response);
           connection.reply(response);
-          onPromiseSettled();
+          requestMicrotaskDrain();
         },
       });
     },

@@ -152,7 +152,7 @@ export class SimulatedNode extends SimulatedDisk {
   async start(): Promise<void> {
     const { time, observer, clockRateOf } = this.#environment;
     const clock = new ProcessClock(time, clockRateOf(this.id));
-    clock.onRun = () => observer.onActivity?.(this);
+    clock.beforeCallback = () => observer.onActivity?.(this);
     this.clock = clock;
     this.failure = null;
     try {
@@ -224,7 +224,7 @@ export class SimulatedNode extends SimulatedDisk {
   resume(): void {
     this.clock?.resume();
     // An endpoint has a handler only while a node is using it.
-    if (this.endpoint?.handler != null) this.#environment.hub.join(this.endpoint);
+    if (this.endpoint?.handler != null) this.#environment.hub.attach(this.endpoint);
   }
 
   /** Simulates a power failure: unsynced writes are lost or torn. */
@@ -273,9 +273,9 @@ export class SimulatedNode extends SimulatedDisk {
    */
   pollRepair(): boolean {
     // Undefined while the node is down.
-    const isLogCorrupt = this.multiRaft?.isRepairingLog;
-    if (isLogCorrupt === true) this.hasUndetectedRollback = false;
-    if (!this.repairing || this.hasUndetectedRollback || isLogCorrupt !== false) return false;
+    const isRepairingLog = this.multiRaft?.isRepairingLog;
+    if (isRepairingLog === true) this.hasUndetectedRollback = false;
+    if (!this.repairing || this.hasUndetectedRollback || isRepairingLog !== false) return false;
     this.onRepaired();
     return true;
   }

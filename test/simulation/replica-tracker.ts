@@ -71,7 +71,7 @@ export class ReplicaTracker {
       replica.isRemoved = false; // if a removal had started, the node crashed before it was durable
       if (recovered.damaged !== undefined && foundBitRot) {
         replica.lostImage = replica.image;
-        replica.image = replica.lostImage.afterSalvage(recovered);
+        replica.image = replica.lostImage.truncatedAtCorruption(recovered);
       }
       this.#observer.onRecovered?.(replica, recovered);
     }

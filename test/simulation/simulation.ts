@@ -199,7 +199,7 @@ export class Simulation implements SimulationContext {
       latencyMs,
       limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes },
       random: new Prng(options.seed, 'servers').next,
-      onPromiseSettled: this.#stepper.onPromiseSettled,
+      requestMicrotaskDrain: this.#stepper.requestMicrotaskDrain,
     });
     const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
     this.#coordination = new CoordinationWorkload({
@@ -275,7 +275,7 @@ export class Simulation implements SimulationContext {
       onSuccess: (input, isHttp) =>
         countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
       onConnected: (store, clock) => this.#coordination.start(store, clock),
-      onPromiseSettled: this.#stepper.onPromiseSettled,
+      requestMicrotaskDrain: this.#stepper.requestMicrotaskDrain,
       onUnexpectedError: this.#onUnexpectedError,
     });
   }

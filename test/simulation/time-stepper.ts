@@ -11,7 +11,7 @@ export class TimeStepper {
   readonly #check: () => void;
   readonly #livenessTimeoutMs: number;
   readonly #tasks: (() => Promise<void>)[] = [];
-  #mayHaveSettled = false;
+  #isDrainRequested = false;
 
   /** @param check - Called after every event. An exception ends the run. */
   constructor(time: VirtualTime, check: () => void, livenessTimeoutMs: number) {
@@ -23,8 +23,8 @@ export class TimeStepper {
   /**
    * Makes pending promise continuations run before the next event. Code that may have resolved a promise must call it.
    */
-  readonly onPromiseSettled = (): void => {
-    this.#mayHaveSettled = true;
+  readonly requestMicrotaskDrain = (): void => {
+    this.#isDrainRequested = true;
   };
 
   /** Queues an asynchronous task, which completes before virtual time advances. */
@@ -61,12 +61,12 @@ export class TimeStepper {
       if (time.eventsRun > EVENTS_MAX)
         throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
       this.#check();
-      if (this.#mayHaveSettled || this.#tasks.length > 0) break;
+      if (this.#isDrainRequested || this.#tasks.length > 0) break;
     }
     // No event is left before `end`, so this only moves the clock.
     if (time.nextDueAt > end) time.runTo(end);
-    while (this.#mayHaveSettled || this.#tasks.length > 0) {
-      this.#mayHaveSettled = false;
+    while (this.#isDrainRequested || this.#tasks.length > 0) {
+      this.#isDrainRequested = false;
       const nextTask = this.#tasks.shift();
       if (nextTask !== undefined) await nextTask();
       await drainMicrotasks();

@@ -32,7 +32,7 @@ export interface WorkloadRunnerDeps {
   readonly trace: Trace;
   readonly nodeIds: readonly number[];
   /** Makes the simulator run pending promise continuations before virtual time advances. */
-  readonly onPromiseSettled: () => void;
+  readonly requestMicrotaskDrain: () => void;
   readonly onSuccess: (input: Input, isHttp: boolean) => void;
   /** Called when a real client has connected, with its key-value interface and its process's clock. */
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
@@ -318,8 +318,8 @@ function isWrongCluster(error: unknown): boolean {
 }
 
 /** Creates the clock of a client process, with a random drift. Any of its callbacks may resolve a promise. */
-function createClientClock({ time, prng, options, onPromiseSettled }: WorkloadRunnerDeps): ProcessClock {
+function createClientClock({ time, prng, options, requestMicrotaskDrain }: WorkloadRunnerDeps): ProcessClock {
   const clock = new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
-  clock.onRun = onPromiseSettled;
+  clock.beforeCallback = requestMicrotaskDrain;
   return clock;
 }

@@ -5,7 +5,7 @@ import { FAST_OPTIONS } from './fixture.js';
 import { ListStateMachine } from './state-machines.js';
 
 const options = JSON.parse(process.argv[2] ?? '');
-const replica = await ReplicatedStateMachine.open({
+const node = await ReplicatedStateMachine.open({
   ...FAST_OPTIONS,
   ...options,
   stateMachine: new ListStateMachine(),
@@ -16,7 +16,7 @@ let count = 0;
 async function proposeForever(): Promise<never> {
   for (;;) {
     const command = `${process.pid}-${count++}`;
-    const position = await replica.propose(command).catch(() => undefined);
+    const position = await node.propose(command).catch(() => undefined);
     if (position !== undefined) process.stdout.write(`${position} ${command}\n`);
   }
 }

@@ -37,20 +37,21 @@ export class Fixture implements AsyncDisposable {
     name: string | number,
     options: Partial<ReplicatedStateMachineOptions<number, unknown, string[]>> = {},
   ): Promise<ReplicatedList> {
-    const replica = await ReplicatedStateMachine.open({
+    const node = await ReplicatedStateMachine.open({
       dir: this.dir(name),
       stateMachine: new ListStateMachine(),
       ...FAST_OPTIONS,
       ...options,
     });
-    this.#opened.push(replica);
-    return replica;
+    this.#opened.push(node);
+    return node;
   }
 
   /** Opens a cluster of three nodes, with node 1 as the leader. */
-  async openCluster(machines: Readonly<Record<number, ListStateMachine>> = {}) {
+  async openCluster(stateMachines: Readonly<Record<number, ListStateMachine>> = {}) {
     const peers = await threePeers();
-    const open = (id: number) => this.open(id, { id, peers, stateMachine: machines[id] ?? new ListStateMachine() });
+    const open = (id: number) =>
+      this.open(id, { id, peers, stateMachine: stateMachines[id] ?? new ListStateMachine() });
     const [one, two, three] = await Promise.all([open(1), open(2), open(3)]);
     await one.ready();
     await one.cluster.lead(1);
@@ -58,7 +59,7 @@ export class Fixture implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#opened.map((replica) => replica.close({ timeoutMs: 1 })));
+    await Promise.all(this.#opened.map((node) => node.close({ timeoutMs: 1 })));
     rmSync(this.#root, { recursive: true, force: true });
   }
 }

@@ -57,8 +57,8 @@ test('when nodes are killed under load, singly or together, no acknowledged comm
     );
   }
   await children.stop(IDS);
-  const replicas = await Promise.all(IDS.map((id) => fixture.open(id, { id, peers })));
-  const [items = [], ...others] = await Promise.all(replicas.map((replica) => replica.query(null)));
+  const nodes = await Promise.all(IDS.map((id) => fixture.open(id, { id, peers })));
+  const [items = [], ...others] = await Promise.all(nodes.map((node) => node.query(null)));
   assert.deepEqual(others, [items, items]);
   assert.equal(new Set(items).size, items.length);
   for (const [position, command] of children.lines.map((line) => line.split(' ')))

@@ -24,18 +24,18 @@ class ThrowingStateMachine extends ListStateMachine {
 
 test('commands are applied in order, close() waits for them, and a reopen restores the snapshot and replays the journal', async () => {
   await using fixture = new Fixture();
-  const replica = await fixture.open('a');
+  const node = await fixture.open('a');
   const items = [...Array.from({ length: 9_000 }, (_, i) => `é${i}`), '', 'x'.repeat(COMMAND_BYTES_MAX)];
   // A few commands have their own options, and the others use the defaults.
-  const results = items.map((item, i) => replica.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
+  const results = items.map((item, i) => node.propose(item, i % 5_000 === 7 ? { timeoutMs: 50_000 } : undefined));
   assert.deepEqual(await Promise.all(results), [...items.keys()]);
-  await replica.snapshot();
+  await node.snapshot();
   const bytes = Buffer.from('last');
-  const last = replica.propose(bytes);
+  const last = node.propose(bytes);
   bytes.fill(0);
-  await replica.close();
+  await node.close();
   assert.equal(await last, items.length);
-  await assert.rejects(replica.propose('late'), { code: 'ERAFT_CLOSED', outcome: 'not-applied' });
+  await assert.rejects(node.propose('late'), { code: 'ERAFT_CLOSED', outcome: 'not-applied' });
 
   const stateMachine = new ListStateMachine();
   const reopened = await fixture.open('a', { stateMachine });
@@ -46,18 +46,18 @@ test('commands are applied in order, close() waits for them, and a reopen restor
 test('a rejected call changes no state and does not affect other calls', async () => {
   await using fixture = new Fixture();
   const stateMachine = new ListStateMachine();
-  const replica = await fixture.open('a', { stateMachine });
+  const node = await fixture.open('a', { stateMachine });
   await Promise.all([
-    replica.propose('a'),
-    assert.rejects(replica.propose(7 as never), TypeError),
-    assert.rejects(replica.propose(new Uint8Array(COMMAND_BYTES_MAX + 1)), { code: 'ERAFT_VALUE_TOO_LARGE' }),
-    assert.rejects(replica.propose('no', { signal: AbortSignal.abort() }), { outcome: 'not-applied' }),
-    replica.propose('b'),
+    node.propose('a'),
+    assert.rejects(node.propose(7 as never), TypeError),
+    assert.rejects(node.propose(new Uint8Array(COMMAND_BYTES_MAX + 1)), { code: 'ERAFT_VALUE_TOO_LARGE' }),
+    assert.rejects(node.propose('no', { signal: AbortSignal.abort() }), { outcome: 'not-applied' }),
+    node.propose('b'),
   ]);
-  assert.deepEqual(await replica.query(null, STALE), ['a', 'b']);
+  assert.deepEqual(await node.query(null, STALE), ['a', 'b']);
   stateMachine.query = () => assert.fail('no such thing');
-  await assert.rejects(replica.query(null), /no such thing/);
-  assert.equal(await replica.propose('c'), 2);
+  await assert.rejects(node.query(null), /no such thing/);
+  assert.equal(await node.propose('c'), 2);
   await assert.rejects(fixture.open('b', { stateMachine }), goldenError('state machine used twice', TypeError));
   await assert.rejects(
     fixture.open('b', { stateMachine: ListStateMachine as never }),
@@ -80,7 +80,7 @@ test('a leader whose apply() throws fails while the others continue, and rejoins
   await one.close();
   const stillBuggy = fixture.open(1, { id: 1, peers, stateMachine: new ThrowingStateMachine() });
   await assert.rejects(
-    stillBuggy.then((replica) => replica.ready().finally(() => replica.close())),
+    stillBuggy.then((node) => node.ready().finally(() => node.close())),
     /ouch/,
   );
   assert.deepEqual(await (await fixture.open(1, { id: 1, peers })).query(null), ['poison', 'more']);
@@ -89,9 +89,9 @@ test('a leader whose apply() throws fails while the others continue, and rejoins
 test('a joining node receives the state, replaces a member and can lead; unsafe recovery keeps its state', async () => {
   await using fixture = new Fixture();
   const { one, two, three, peers } = await fixture.openCluster();
-  for (const replica of [one, two, three]) {
-    await replica.propose(`from ${replica.id}`);
-    await replica.snapshot();
+  for (const node of [one, two, three]) {
+    await node.propose(`from ${node.id}`);
+    await node.snapshot();
   }
   const listen = await freeAddress();
   const four = await fixture.open(4, { listen, join: peers[2] });
@@ -106,7 +106,7 @@ test('a joining node receives the state, replaces a member and can lead; unsafe 
   );
   assert.equal(await two.propose('more'), 3);
 
-  await Promise.all([one, two, three, four].map((replica) => replica.close()));
+  await Promise.all([one, two, three, four].map((node) => node.close()));
   await ReplicatedStateMachine.recover({ dir: fixture.dir(4), confirm: () => true });
   assert.equal(await (await fixture.open(4, { listen })).propose('alone'), 4);
 });
@@ -117,7 +117,7 @@ test('a store and a replicated state machine cannot join each other or open the 
   const openStore = (name: string, extraOptions = {}) =>
     Store.open({ dir: fixture.dir(name), ...FAST_OPTIONS, ...extraOptions });
   await using store = await openStore('store', { listen: storeAddress });
-  const engine = await fixture.open('engine', { listen: stateMachineAddress });
+  const stateMachineNode = await fixture.open('engine', { listen: stateMachineAddress });
   await Promise.all([
     assert.rejects(
       fixture.open('x', { listen, join: storeAddress }),
@@ -125,7 +125,7 @@ test('a store and a replicated state machine cannot join each other or open the 
     ),
     assert.rejects(openStore('y', { listen, join: stateMachineAddress }), { code: 'ERAFT_WRONG_CLUSTER' }),
   ]);
-  for (const node of [store, engine]) {
+  for (const node of [store, stateMachineNode]) {
     assert.equal((await node.cluster.nodes()).length, 1);
     await node.close();
   }

@@ -46,14 +46,14 @@ test('the parts of a snapshot are restored unchanged for any chunk size', async 
 test('commands are applied during a concurrent snapshot, and are not included in it', async () => {
   await using fixture = new Fixture();
   const slow = Object.assign(new SlowSnapshotStateMachine(), { concurrentSnapshot: true });
-  const replica = await fixture.open('a', { stateMachine: slow });
-  await replica.propose('before');
-  const snapshotDone = replica.snapshot();
+  const node = await fixture.open('a', { stateMachine: slow });
+  await node.propose('before');
+  const snapshotDone = node.snapshot();
   await slow.snapshotStarted.opened;
-  await replica.propose('during');
+  await node.propose('during');
   slow.resume.open();
   await snapshotDone;
-  await replica.close();
+  await node.close();
   assert.deepEqual(await (await fixture.open('a')).query(null), ['before', 'during']);
 });
 
@@ -82,12 +82,12 @@ test('a snapshot that throws midway emits snapshotFailed and loses no commands',
     yield 'x'.repeat(1_000_000);
     throw new Error('ouch');
   };
-  const replica = await fixture.open('a', { stateMachine, snapshotAfterBytes: 1 });
-  const failure = new Promise((resolve) => replica.once('snapshotFailed', resolve));
-  await replica.propose('a');
+  const node = await fixture.open('a', { stateMachine, snapshotAfterBytes: 1 });
+  const failure = new Promise((resolve) => node.once('snapshotFailed', resolve));
+  await node.propose('a');
   assert.match(String(await failure), /ouch/);
-  await replica.propose('b');
-  await replica.close();
+  await node.propose('b');
+  await node.close();
   const reopened = await fixture.open('a');
   assert.deepEqual(await reopened.query(null), ['a', 'b']);
   await reopened.snapshot();
@@ -97,25 +97,25 @@ test('a snapshot that throws midway emits snapshotFailed and loses no commands',
 
 test('only the latest snapshot and the commands since the previous snapshot are kept', async () => {
   await using fixture = new Fixture();
-  const replica = await fixture.open('a');
+  const node = await fixture.open('a');
   for (const item of 'abcde') {
-    await replica.propose(item);
-    await replica.snapshot();
+    await node.propose(item);
+    await node.snapshot();
   }
-  await replica.close();
+  await node.close();
   await using kvNode = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
-  await using rows = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
   let keyPrefixes = '';
-  for await (const { key } of rows.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
+  for await (const { key } of journalStore.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
   // One snapshot chunk, the snapshot's head (metadata), the last journal position, one batch of commands, and the
   // fencing key. See journal-store.ts.
   assert.equal(keyPrefixes, 'chjjw');
 
-  const head = await rows.readHead('stale');
-  await rows.dropChunks(0, head.id + 1, 1);
-  await rows.readHead('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
+  const head = await journalStore.readCurrentSnapshot('stale');
+  await journalStore.dropChunks(0, head.id + 1, 1);
+  await journalStore.readCurrentSnapshot('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
   await assert.rejects(
-    rows.chunks(head).next(),
+    journalStore.chunks(head).next(),
     { code: 'ERAFT_SNAPSHOT_LOST' },
     'deleted chunks must not be read as an empty snapshot',
   );
@@ -124,11 +124,11 @@ test('only the latest snapshot and the commands since the previous snapshot are 
 test('a journal append fails if its key would belong to another shard', async () => {
   await using fixture = new Fixture();
   await using kvNode = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
-  await using rows = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
-  assert.equal(await rows.add(new Uint8Array(1), {}), 1);
-  await rows.cluster.split('j\0');
-  await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
-  assert.equal(await rows.lastPosition({}), 1);
+  await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  assert.equal(await journalStore.add(new Uint8Array(1), {}), 1);
+  await journalStore.cluster.split('j\0');
+  await assert.rejects(journalStore.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
+  assert.equal(await journalStore.lastPosition({}), 1);
 });
 
 test('the members of a new cluster can be opened one at a time', async () => {

@@ -23,10 +23,10 @@ export class ListStateMachine implements StateMachine<number, unknown, string[]>
     return this.items;
   }
 
-  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
     this.restores += 1;
     this.items = [];
-    for await (const chunk of chunks) this.items.push(textOf(chunk));
+    for await (const piece of pieces) this.items.push(textOf(piece));
   }
 }
 
@@ -50,8 +50,8 @@ export class ChecksumStateMachine implements StateMachine<number, unknown, numbe
     yield String(this.sum).padEnd(3_000);
   }
 
-  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    for await (const chunk of chunks) this.sum = Number(textOf(chunk));
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    for await (const piece of pieces) this.sum = Number(textOf(piece));
   }
 }
 

@@ -11,13 +11,13 @@ function printLine(line: string): void {
 
 /** Opens the storage engine and starts work on every thread: WAL writes, apply, reads and a flush. */
 async function openBusyStorage(): Promise<StorageDriver> {
-  const fixture = await StorageDriver.open({ dir, inlineBytesMax: 0 });
-  for (let n = 0; n < 200; n++) fixture.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq > 0);
-  fixture.storage.stateMachine.apply(GROUP, 1, true, true);
-  fixture.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
-  fixture.storage.stateMachine.flush();
-  return fixture;
+  const driver = await StorageDriver.open({ dir, inlineBytesMax: 0 });
+  for (let n = 0; n < 200; n++) driver.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
+  await driver.waitUntil(() => driver.storage.poll().durableSeq > 0);
+  driver.storage.stateMachine.apply(GROUP, 1, true, true);
+  driver.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
+  driver.storage.stateMachine.flush();
+  return driver;
 }
 
 switch (scenario) {
@@ -59,8 +59,8 @@ switch (scenario) {
     const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, scenario: 'stay' } });
     worker.once('message', async () => {
       await worker.terminate();
-      const fixture = await StorageDriver.open({ dir }); // Terminating the worker has released the directory lock.
-      printLine(`reopened ${fixture.lastIndex > 0}`);
+      const driver = await StorageDriver.open({ dir }); // Terminating the worker has released the directory lock.
+      printLine(`reopened ${driver.lastIndex > 0}`);
       process.exit(0);
     });
     break;
@@ -74,9 +74,9 @@ switch (scenario) {
     break;
   }
   case 'hold': {
-    const fixture = await StorageDriver.open({ dir });
+    const driver = await StorageDriver.open({ dir });
     printLine(`held ${process.pid}`);
-    process.stdin.once('data', () => void fixture.close().then(() => process.exit(0)));
+    process.stdin.once('data', () => void driver.close().then(() => process.exit(0)));
     break;
   }
   default:

@@ -18,17 +18,17 @@ const valueFor = (key: number): string => createHash('sha512').update(`${key}`).
 
 /** Runs a fixed sequence of random reads, and returns for each one whether it was served from memory. */
 async function cacheHitPattern(memoryDisk: string): Promise<string> {
-  const fixture = await StorageDriver.open({ dir: '/data', memoryDisk, mode: 'stepped', memtableBytes: 32 << 20 });
-  const { storage } = fixture;
+  const driver = await StorageDriver.open({ dir: '/data', memoryDisk, mode: 'stepped', memtableBytes: 32 << 20 });
+  const { storage } = driver;
   const runUntilIdle = (): void => {
     while (storage.step());
     storage.poll();
   };
   for (let first = 0; first < KEYS; first += KEYS_PER_BATCH) {
     const keys = Array.from({ length: KEYS_PER_BATCH }, (_, i) => first + i);
-    fixture.submit(putBatch(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
+    driver.submit(putBatch(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
     runUntilIdle();
-    storage.stateMachine.apply(1, fixture.lastIndex, false, true);
+    storage.stateMachine.apply(1, driver.lastIndex, false, true);
     runUntilIdle();
   }
   storage.stateMachine.flush();
@@ -37,16 +37,16 @@ async function cacheHitPattern(memoryDisk: string): Promise<string> {
   const out = new Uint8Array(64 * 1024);
   let pattern = '';
   while (pattern.length < 10_000) {
-    const scratch = new ReadKeyBuffer();
-    scratch.add(`k${Math.floor(random() * KEYS)}`);
-    const read = encodePart(1, scratch.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
-    storage.stateMachine.read(1, read, 0, read.length, out, 0);
+    const keyBuffer = new ReadKeyBuffer();
+    keyBuffer.add(`k${Math.floor(random() * KEYS)}`);
+    const request = encodePart(1, keyBuffer.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+    storage.stateMachine.read(1, request, 0, request.length, out, 0);
     // The output starts with the length of the result, which is zero if the read needs the disk.
     pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
     runUntilIdle();
     storage.takeResponses(out, 0);
   }
-  await fixture.close();
+  await driver.close();
   return pattern;
 }
 

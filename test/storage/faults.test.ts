@@ -39,21 +39,21 @@ function runUntilIdle(storage: Storage): void {
 }
 
 async function populate(dir: string): Promise<void> {
-  const fixture = await StorageDriver.open({ dir });
-  fixture.storage.markInitialized();
-  for (let n = 0; n < 20; n++) await fixture.writeAndApply(putBatch({ [`key-${n}`]: `value-${n}` }));
-  await fixture.close();
+  const driver = await StorageDriver.open({ dir });
+  driver.storage.markInitialized();
+  for (let n = 0; n < 20; n++) await driver.writeAndApply(putBatch({ [`key-${n}`]: `value-${n}` }));
+  await driver.close();
 }
 
 test('a bit flip in acknowledged entries fails the open and leaves the file unchanged', async (t) => {
   const dir = makeTempDir(t);
   await populate(dir);
-  const log = join(dir, 'log');
+  const logDir = join(dir, 'log');
   const segment = join(
-    log,
-    readdirSync(log)
+    logDir,
+    readdirSync(logDir)
       .sort()
-      .find((name) => readFileSync(join(log, name)).includes('value-7')) ?? '',
+      .find((name) => readFileSync(join(logDir, name)).includes('value-7')) ?? '',
   );
   const before = readFileSync(segment);
   const damaged = Buffer.from(before);
@@ -66,17 +66,17 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   );
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
-  const fixture = await StorageDriver.open({ dir });
-  assert.equal(fixture.getCached('key-7') ?? 'value-7', 'value-7');
-  await fixture.close();
+  const driver = await StorageDriver.open({ dir });
+  assert.equal(driver.getCached('key-7') ?? 'value-7', 'value-7');
+  await driver.close();
 });
 
 test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async (t) => {
   const dir = makeTempDir(t);
   await populate(dir);
-  const store = join(dir, 'store');
-  const manifest = readdirSync(store).find((name) => name.startsWith('MANIFEST')) ?? '';
-  writeFileSync(join(store, manifest), 'no manifest');
+  const storeDir = join(dir, 'store');
+  const manifest = readdirSync(storeDir).find((name) => name.startsWith('MANIFEST')) ?? '';
+  writeFileSync(join(storeDir, manifest), 'no manifest');
   await assert.rejects(
     StorageDriver.open({ dir }),
     goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
@@ -96,16 +96,16 @@ test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAM
 test('after a power loss, every entry that was reported as durable is recovered', async () => {
   for (let seed = 0; seed < 20; seed++) {
     const name = `power-${seed}`;
-    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
+    const driver = await StorageDriver.open(inMemoryOptions(name, seed));
     let durable = 0;
     for (let n = 0; n < seed; n++) {
-      fixture.submit(putBatch({ [`key-${n}`]: `value-${n}` }));
-      if (n % 3 === 0) fixture.storage.step();
+      driver.submit(putBatch({ [`key-${n}`]: `value-${n}` }));
+      if (n % 3 === 0) driver.storage.step();
       // Each entry is one submission, so the WAL sequence number equals the index.
-      durable = fixture.storage.poll().durableSeq;
+      durable = driver.storage.poll().durableSeq;
     }
-    fixture.storage.crash(seed);
-    assert.equal(fixture.storage.poll().failureCode, 12); // ERAFT_CLOSED
+    driver.storage.crash(seed);
+    assert.equal(driver.storage.poll().failureCode, 12); // ERAFT_CLOSED
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
     assert.ok(
       reopened.lastIndex >= durable && reopened.lastIndex <= seed,
@@ -124,14 +124,14 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
   const lastIndexes = new Set<number>();
   for (let seed = 0; seed < 20; seed++) {
     const name = `torn-${seed}`;
-    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
-    fixture.submit(putBatch({ synced: '1' }));
-    runUntilIdle(fixture.storage);
-    fixture.submit(putBatch({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
-    fixture.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
-    runUntilIdle(fixture.storage);
-    assert.equal(fixture.storage.poll().durableSeq, 1);
-    fixture.storage.crash(seed);
+    const driver = await StorageDriver.open(inMemoryOptions(name, seed));
+    driver.submit(putBatch({ synced: '1' }));
+    runUntilIdle(driver.storage);
+    driver.submit(putBatch({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
+    driver.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
+    runUntilIdle(driver.storage);
+    assert.equal(driver.storage.poll().durableSeq, 1);
+    driver.storage.crash(seed);
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
     lastIndexes.add(reopened.lastIndex);
     await reopened.close();
@@ -141,18 +141,18 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
 });
 
 test('a failed WAL write fails the storage engine with its cause, and is never retried', async () => {
-  const fixture = await StorageDriver.open(inMemoryOptions('failing', 1));
-  fixture.submit(putBatch({ a: '1' }));
-  runUntilIdle(fixture.storage);
-  fixture.submit(putBatch({ a: '2' }));
-  fixture.storage.failOperation(1, 'error');
-  runUntilIdle(fixture.storage);
-  assert.equal(fixture.storage.poll().failureCode, 48); // ERAFT_FAILED
-  assert.equal(fixture.storage.poll().durableSeq, 1);
-  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(fixture.storage.failure());
-  assert.throws(() => fixture.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
-  assert.throws(() => fixture.storage.stateMachine.apply(GROUP, 1, true, true), errorWithCode('ERAFT_FAILED'));
-  fixture.storage.crash(1);
+  const driver = await StorageDriver.open(inMemoryOptions('failing', 1));
+  driver.submit(putBatch({ a: '1' }));
+  runUntilIdle(driver.storage);
+  driver.submit(putBatch({ a: '2' }));
+  driver.storage.failOperation(1, 'error');
+  runUntilIdle(driver.storage);
+  assert.equal(driver.storage.poll().failureCode, 48); // ERAFT_FAILED
+  assert.equal(driver.storage.poll().durableSeq, 1);
+  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(driver.storage.failure());
+  assert.throws(() => driver.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
+  assert.throws(() => driver.storage.stateMachine.apply(GROUP, 1, true, true), errorWithCode('ERAFT_FAILED'));
+  driver.storage.crash(1);
   const reopened = await StorageDriver.open(inMemoryOptions('failing', 2));
   assert.ok(reopened.lastIndex >= 1);
   await reopened.close();
@@ -163,25 +163,25 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
 async function trace(seed: number): Promise<string> {
   const name = `trace-${seed}`;
   const lines: string[] = [];
-  for (let incarnation = 0; incarnation < 3; incarnation++) {
-    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
-    lines.push(JSON.stringify([fixture.storage.identity, fixture.storage.recoveredGroups()]));
+  for (let restarts = 0; restarts < 3; restarts++) {
+    const driver = await StorageDriver.open(inMemoryOptions(name, seed));
+    lines.push(JSON.stringify([driver.storage.identity, driver.storage.recoveredGroups()]));
     for (let n = 0; n < 30; n++) {
-      fixture.submit(putBatch({ [`key-${(n * seed) % 7}`]: `${incarnation}-${n}` }));
-      if ((n * seed) % 3 === 0) lines.push(`step ${fixture.storage.step()}`);
-      if (n % 5 === 0) fixture.storage.stateMachine.apply(GROUP, fixture.storage.poll().durableSeq, true, true);
-      if (n % 11 === 0) fixture.storage.stateMachine.flush();
+      driver.submit(putBatch({ [`key-${(n * seed) % 7}`]: `${restarts}-${n}` }));
+      if ((n * seed) % 3 === 0) lines.push(`step ${driver.storage.step()}`);
+      if (n % 5 === 0) driver.storage.stateMachine.apply(GROUP, driver.storage.poll().durableSeq, true, true);
+      if (n % 11 === 0) driver.storage.stateMachine.flush();
       lines.push(
         JSON.stringify([
-          fixture.storage.poll(),
-          fixture.storage.stateMachine.appliedIndex(GROUP),
-          fixture.takeResults().length,
+          driver.storage.poll(),
+          driver.storage.stateMachine.appliedIndex(GROUP),
+          driver.takeResults().length,
         ]),
       );
-      if (fixture.storage.poll().failureCode !== 0) break;
-      if (n === 20 && incarnation === 1) fixture.storage.failOperation(2, 'power-loss');
+      if (driver.storage.poll().failureCode !== 0) break;
+      if (n === 20 && restarts === 1) driver.storage.failOperation(2, 'power-loss');
     }
-    fixture.storage.crash(seed + incarnation);
+    driver.storage.crash(seed + restarts);
   }
   deleteMemoryDisk(name);
   return lines.join('\n');
@@ -193,9 +193,9 @@ test('the same seed gives the same trace', async () => {
 });
 
 test('the in-memory disk supports a capacity limit, bit rot, durable-state queries and digests', async () => {
-  const fixture = await StorageDriver.open(inMemoryOptions('controls', 1));
-  const { storage } = fixture;
-  for (let n = 0; n < 5; n++) fixture.submit(putBatch({ [`key-${n}`]: 'value' }));
+  const driver = await StorageDriver.open(inMemoryOptions('controls', 1));
+  const { storage } = driver;
+  for (let n = 0; n < 5; n++) driver.submit(putBatch({ [`key-${n}`]: 'value' }));
   assert.deepEqual(storage.durableLog(GROUP), { term: 0, vote: 0, commit: 0, first: 1, last: 0, lastTerm: 0 });
   runUntilIdle(storage);
   assert.equal(storage.durableLog(GROUP).last, 5);
@@ -216,7 +216,7 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
 
   assert.throws(() => corruptMemoryDisk('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
-  await fixture.close();
+  await driver.close();
   assert.match(corruptMemoryDisk('controls', 1), /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
     StorageDriver.open(inMemoryOptions('controls', 2)),
@@ -229,18 +229,18 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
   const dir = makeTempDir(t);
   await populate(dir);
-  const log = join(dir, 'log');
+  const logDir = join(dir, 'log');
   const name =
-    readdirSync(log)
+    readdirSync(logDir)
       .sort()
-      .find((fileName) => readFileSync(join(log, fileName)).includes('value-7')) ?? '';
-  const damaged = readFileSync(join(log, name));
+      .find((fileName) => readFileSync(join(logDir, fileName)).includes('value-7')) ?? '';
+  const damaged = readFileSync(join(logDir, name));
   const offset = damaged.indexOf('value-7');
   damaged[offset] = (damaged[offset] ?? 0) ^ 1;
-  writeFileSync(join(log, name), damaged);
+  writeFileSync(join(logDir, name), damaged);
   for (const repair of [true, false]) {
-    const fixture = await StorageDriver.open({ dir, repair });
-    const [group] = fixture.storage.recoveredGroups();
+    const driver = await StorageDriver.open({ dir, repair });
+    const [group] = driver.storage.recoveredGroups();
     assert.ok(group?.damaged);
     const { description, ...damageInfo } = group.damaged;
     assertMentions(description, name);
@@ -248,19 +248,19 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     // `maybeIndex`, `maybeTerm` and `maybeVote` describe the latest state that the lost part may have held.
     assert.deepEqual(damageInfo, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
-    if (!repair) fixture.storage.setRepaired(GROUP);
-    await fixture.close();
+    if (!repair) driver.storage.setRepaired(GROUP);
+    await driver.close();
   }
-  const quarantinedFile = readdirSync(log).find(
+  const quarantinedFile = readdirSync(logDir).find(
     (fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'),
   );
   assert.deepEqual(
-    readFileSync(join(log, quarantinedFile ?? '')),
+    readFileSync(join(logDir, quarantinedFile ?? '')),
     damaged,
     'the corrupt segment must be kept for inspection',
   );
-  const fixture = await StorageDriver.open({ dir });
-  assert.equal(fixture.storage.recoveredGroups()[0]?.damaged, undefined);
-  await fixture.writeAndApply(putBatch({ more: 'value' }));
-  await fixture.close();
+  const driver = await StorageDriver.open({ dir });
+  assert.equal(driver.storage.recoveredGroups()[0]?.damaged, undefined);
+  await driver.writeAndApply(putBatch({ more: 'value' }));
+  await driver.close();
 });

@@ -18,53 +18,53 @@ const NODE_ID = 7 * 2 ** 32 + 1;
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
 /** Appends a split entry, and waits until it is applied. */
-async function split(fixture: StorageDriver, splitRecord: Split): Promise<void> {
+async function split(driver: StorageDriver, splitRecord: Split): Promise<void> {
   const payload = encodeSplit(splitRecord);
   const end = RECORD_HEADER_BYTES + payload.length;
-  const slab = new Uint8Array(Math.ceil(end / 8) * 8);
-  slab.set(payload, RECORD_HEADER_BYTES);
-  const index = ++fixture.lastIndex;
-  fixture.storage.log.sealRecord(slab, 0, end, RECORD_KINDS.split, GROUP, index, 1, 5, fixture.nextRevision, 0);
+  const record = new Uint8Array(Math.ceil(end / 8) * 8);
+  record.set(payload, RECORD_HEADER_BYTES);
+  const index = ++driver.lastIndex;
+  driver.storage.log.sealRecord(record, 0, end, RECORD_KINDS.split, GROUP, index, 1, 5, driver.nextRevision, 0);
   // The child's group id, term, vote and commit index.
   const hardStates = new Float64Array([splitRecord.group, 3, NODE_ID, 0]);
-  const walSequence = fixture.storage.log.submit(slab, 0, slab.length, hardStates, 1);
-  fixture.storage.log.startWrite();
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
-  fixture.storage.stateMachine.apply(GROUP, index, false, true);
-  await fixture.waitUntil(() => fixture.storage.stateMachine.appliedIndex(GROUP) >= index);
+  const walSequence = driver.storage.log.submit(record, 0, record.length, hardStates, 1);
+  driver.storage.log.startWrite();
+  await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
+  driver.storage.stateMachine.apply(GROUP, index, false, true);
+  await driver.waitUntil(() => driver.storage.stateMachine.appliedIndex(GROUP) >= index);
 }
 
 /**
  * Reads `key` from `group`. Returns undefined if the read is served from memory, and otherwise the error code of its
  * response.
  */
-async function readErrorCode(fixture: StorageDriver, group: number, key: string): Promise<string | undefined> {
-  const scratch = new ReadKeyBuffer();
-  scratch.add(key);
-  const frame = encodePart(3, scratch.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
+async function readErrorCode(driver: StorageDriver, group: number, key: string): Promise<string | undefined> {
+  const keyBuffer = new ReadKeyBuffer();
+  keyBuffer.add(key);
+  const request = encodePart(3, keyBuffer.encodeFrame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
   const out = new Uint8Array(4096);
-  fixture.storage.stateMachine.read(group, frame, 0, frame.length, out, 0);
+  driver.storage.stateMachine.read(group, request, 0, request.length, out, 0);
   if (new DataView(out.buffer).getUint32(0, true) > 0) return undefined;
-  const [response] = await fixture.waitForResponses();
+  const [response] = await driver.waitForResponses();
   return errorCodeFromWire(response?.status ?? 0);
 }
 
 test('a split creates a child group with its own key range, which survives a reopen and can be removed', async (t) => {
   const dir = makeTempDir(t);
-  let fixture = await StorageDriver.open({ dir });
-  assert.equal(fixture.storage.stateMachine.keyRange(GROUP), null);
-  await fixture.writeAndApply(putBatch({ a: '1', z: '2' }));
-  fixture.takeResults();
-  assert.equal(fixture.storage.poll().splitCount, 0);
-  await split(fixture, { group: 2, key: bytes('m'), conf: CONF });
-  assert.equal(fixture.storage.poll().splitCount, 1);
-  assert.ok(fixture.storage.hasUnreportedSplitChild());
-  const [child] = fixture.storage.takeSplitChildren();
+  let driver = await StorageDriver.open({ dir });
+  assert.equal(driver.storage.stateMachine.keyRange(GROUP), null);
+  await driver.writeAndApply(putBatch({ a: '1', z: '2' }));
+  driver.takeResults();
+  assert.equal(driver.storage.poll().splitCount, 0);
+  await split(driver, { group: 2, key: bytes('m'), conf: CONF });
+  assert.equal(driver.storage.poll().splitCount, 1);
+  assert.ok(driver.storage.hasUnreportedSplitChild());
+  const [child] = driver.storage.takeSplitChildren();
   assert.deepEqual(child, { group: 2, parent: GROUP, index: 2, term: 1, time: 5, revision: 2, conf: CONF });
-  assert.deepEqual(fixture.storage.takeSplitChildren(), []);
-  assert.ok(!fixture.storage.hasUnreportedSplitChild());
+  assert.deepEqual(driver.storage.takeSplitChildren(), []);
+  assert.ok(!driver.storage.hasUnreportedSplitChild());
 
-  const { stateMachine } = fixture.storage;
+  const { stateMachine } = driver.storage;
   const range = stateMachine.keyRange(GROUP);
   assert.deepEqual([range?.start, range?.end, range?.system], [bytes(''), bytes('m'), false]);
   assert.deepEqual(stateMachine.keyRange(2)?.start, bytes('m'));
@@ -72,28 +72,28 @@ test('a split creates a child group with its own key range, which survives a reo
   // A non-negative result is the length of the value.
   assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
   assert.deepEqual(
-    [await readErrorCode(fixture, GROUP, 'a'), await readErrorCode(fixture, GROUP, 'z')],
+    [await readErrorCode(driver, GROUP, 'a'), await readErrorCode(driver, GROUP, 'z')],
     [undefined, 'ERAFT_WRONG_SHARD'],
   );
-  await fixture.writeAndApply(putBatch({ b: '1', z: '3' }));
-  const [result] = fixture.takeResults();
+  await driver.writeAndApply(putBatch({ b: '1', z: '3' }));
+  const [result] = driver.takeResults();
   assert.equal(new ResultReader(result?.batches[0] as Uint8Array).status, BATCH_STATUS.wrongShard);
 
-  await fixture.close();
-  fixture = await StorageDriver.open({ dir });
-  const groups = fixture.storage
+  await driver.close();
+  driver = await StorageDriver.open({ dir });
+  const groups = driver.storage
     .recoveredGroups()
     .map((state) => [state.group, state.vote, state.compactedIndex, state.conf]);
   assert.deepEqual(groups.at(-1), [2, NODE_ID, 2, CONF]);
 
   // 9 is the tag, a request id that is returned with the response.
-  fixture.storage.removeReplica(2, NODE_ID, 9);
-  const [response] = await fixture.waitForResponses();
+  driver.storage.removeReplica(2, NODE_ID, 9);
+  const [response] = await driver.waitForResponses();
   assert.deepEqual([response?.tag, response?.status, response?.bytes.length], [9, 0, 0]);
-  assert.equal(fixture.storage.stateMachine.keyRange(2), null);
-  await fixture.close();
-  fixture = await StorageDriver.open({ dir });
-  assert.deepEqual(fixture.storage.tombstones(), [{ group: 2, replicaId: NODE_ID }]);
-  assert.equal(fixture.storage.recoveredGroups().length, 1);
-  await fixture.close();
+  assert.equal(driver.storage.stateMachine.keyRange(2), null);
+  await driver.close();
+  driver = await StorageDriver.open({ dir });
+  assert.deepEqual(driver.storage.tombstones(), [{ group: 2, replicaId: NODE_ID }]);
+  assert.equal(driver.storage.recoveredGroups().length, 1);
+  await driver.close();
 });

@@ -137,10 +137,10 @@ for (const [scenario, expectedOutput] of [
     assert.deepEqual(await runChild(dir, scenario), [0, null, expectedOutput]);
     if (scenario === 'worker-exit') return;
     if (scenario === 'exit-opening') return await (await open(dir)).close();
-    const fixture = await StorageDriver.open({ dir });
-    assert.ok(fixture.lastIndex > 0, 'durable entries must survive the exit');
-    await fixture.writeAndApply(putBatch({ after: '1' }));
-    await fixture.close();
+    const driver = await StorageDriver.open({ dir });
+    assert.ok(driver.lastIndex > 0, 'durable entries must survive the exit');
+    await driver.writeAndApply(putBatch({ after: '1' }));
+    await driver.close();
   });
 }
 

@@ -25,16 +25,16 @@ import { errorWithCode } from './error-matcher.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
-function readBatch(...keys: string[]): Uint8Array {
-  const scratch = new ReadKeyBuffer();
-  for (const key of keys) scratch.add(key);
-  return scratch.encodeFrame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
+function encodeReadBatch(...keys: string[]): Uint8Array {
+  const keyBuffer = new ReadKeyBuffer();
+  for (const key of keys) keyBuffer.add(key);
+  return keyBuffer.encodeFrame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
 }
 
 test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log, stateMachine } = fixture.storage;
-  const record = fixture.buildRecord(putBatch({ a: '1', b: '2' }), putBatch({ c: '3' }));
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = driver.storage;
+  const record = driver.buildRecord(putBatch({ a: '1', b: '2' }), putBatch({ c: '3' }));
   const out = new Float64Array(4 * RECORD_INFO_LENGTH);
   assert.equal(log.inspectRecords(record, 0, record.length, out), 1);
   assert.deepEqual(
@@ -46,11 +46,11 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
     [record.length, RECORD_KINDS.commands, GROUP],
   );
   const walSequence = log.submit(record, 0, record.length, new Float64Array([GROUP, 1, 1, 0]), 1);
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
-  assert.ok(fixture.storage.poll().durableHardStateSeq >= walSequence);
+  await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
+  assert.ok(driver.storage.poll().durableHardStateSeq >= walSequence);
   assert.equal(stateMachine.apply(GROUP, 1, true, true), true);
   assert.deepEqual([stateMachine.appliedIndex(GROUP), stateMachine.revision(GROUP)], [1, 3]);
-  const [result] = fixture.takeResults();
+  const [result] = driver.takeResults();
   assert.ok(result);
   assert.deepEqual([result.lastIndex, result.term, result.group, result.batches.length], [1, 1, GROUP, 2]);
   const readers = result.batches.map((batch) => new ResultReader(batch));
@@ -61,56 +61,56 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
       [0, 3, 1],
     ],
   );
-  await fixture.close();
+  await driver.close();
 });
 
 test('inspect reports the offset of the first invalid record, and rejects an output array that is too small', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
   const records = Buffer.concat([
-    fixture.buildRecord(putBatch({ a: '1' })),
-    fixture.buildRecord(),
-    fixture.buildRecord(putBatch({ b: '2' })),
+    driver.buildRecord(putBatch({ a: '1' })),
+    driver.buildRecord(),
+    driver.buildRecord(putBatch({ b: '2' })),
   ]);
-  const lastRecordOffset = records.length - fixture.buildRecord(putBatch({ b: '2' })).length;
+  const lastRecordOffset = records.length - driver.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
-  assert.equal(fixture.storage.log.inspectRecords(records, 0, records.length, out), 3);
+  assert.equal(driver.storage.log.inspectRecords(records, 0, records.length, out), 3);
   for (const offset of [lastRecordOffset, lastRecordOffset + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
     damaged[offset] = (damaged[offset] ?? 0) ^ 4;
     // An invalid record is reported as -1 minus its offset.
-    const result = fixture.storage.log.inspectRecords(damaged, 0, damaged.length, out);
+    const result = driver.storage.log.inspectRecords(damaged, 0, damaged.length, out);
     assert.equal(result, -1 - lastRecordOffset, `byte ${offset}`);
   }
   // The input ends inside the second record, which consists of only a header.
   assert.equal(
-    fixture.storage.log.inspectRecords(records, 0, lastRecordOffset - 8, out),
+    driver.storage.log.inspectRecords(records, 0, lastRecordOffset - 8, out),
     -1 - (lastRecordOffset - RECORD_HEADER_BYTES),
   );
   const tooSmall = new Float64Array(2 * RECORD_INFO_LENGTH);
   assert.throws(
-    () => fixture.storage.log.inspectRecords(records, 0, records.length, tooSmall),
+    () => driver.storage.log.inspectRecords(records, 0, records.length, tooSmall),
     errorWithCode('ERAFT_BAD_REQUEST'),
   );
-  await fixture.close();
+  await driver.close();
 });
 
 test('verifyBatch returns the command count of a valid batch, and an error code for an invalid one', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log } = fixture.storage;
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log } = driver.storage;
   const batch = putBatch({ a: '1', b: '2' });
-  const slab = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
-  assert.equal(log.verifyBatch(slab, 8, 8 + batch.length), 2);
-  const errorStatus = log.verifyBatch(slab, 0, slab.length);
+  const buffer = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
+  assert.equal(log.verifyBatch(buffer, 8, 8 + batch.length), 2);
+  const errorStatus = log.verifyBatch(buffer, 0, buffer.length);
   assert.equal(errorCodeFromWire(-errorStatus), 'ERAFT_BAD_REQUEST');
   const large = putBatch({ ['k'.repeat(5000)]: 'v' });
   assert.equal(errorCodeFromWire(-log.verifyBatch(large, 0, large.length)), 'ERAFT_KEY_TOO_LARGE');
-  await fixture.close();
+  await driver.close();
 });
 
 test('invalid arguments are rejected without side effects', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log, stateMachine } = fixture.storage;
-  const record = fixture.buildRecord(putBatch({ a: '1' }));
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = driver.storage;
+  const record = driver.buildRecord(putBatch({ a: '1' }));
   const noHardStates = new Float64Array(0);
   const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
   assert.throws(() => log.submit(record, 0, record.length + 1, noHardStates, 0), badRequest);
@@ -126,26 +126,26 @@ test('invalid arguments are rejected without side effects', async (t) => {
     'overlapping input and output must be rejected',
   );
   assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), badRequest);
-  assert.equal(fixture.storage.poll().queuedBytes, 0);
-  assert.equal(fixture.storage.poll().failureCode, 0);
-  await fixture.close();
+  assert.equal(driver.storage.poll().queuedBytes, 0);
+  assert.equal(driver.storage.poll().failureCode, 0);
+  await driver.close();
 });
 
 test('reads from memory return synchronously, and scans and log fetches return asynchronous responses', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log, stateMachine } = fixture.storage;
-  await fixture.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
-  const frames = Buffer.concat([encodePart(7, readBatch('b', 'x')), encodePart(8, readBatch('a'))]);
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = driver.storage;
+  await driver.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
+  const requests = Buffer.concat([encodePart(7, encodeReadBatch('b', 'x')), encodePart(8, encodeReadBatch('a'))]);
   const out = new Uint8Array(4096);
   // If the output is too small, read() returns the required size, negated.
-  const needed = -stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
+  const needed = -stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
   assert.equal(
-    stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0),
+    stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, needed), 0),
     needed,
     'only the first response fits',
   );
-  assert.ok(stateMachine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
+  assert.ok(stateMachine.read(GROUP, requests, 0, requests.length, out, 16) > needed);
   // The first response starts at offset 16: its length (u32), its tag (u32), and then its bytes.
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
@@ -157,7 +157,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
 
   const first = fullScanRequest(2, SNAPSHOT.open);
   stateMachine.scan(GROUP, 21, first, 0, first.length);
-  const [response] = await fixture.waitForResponses();
+  const [response] = await driver.waitForResponses();
   assert.ok(response);
   assert.deepEqual([response.tag, response.status], [21, 0]);
   const page = decodeScanPage(response.bytes);
@@ -165,42 +165,42 @@ test('reads from memory return synchronously, and scans and log fetches return a
   stateMachine.closeReadSnapshot(page.snapshot);
   const second = fullScanRequest(2, page.snapshot);
   stateMachine.scan(GROUP, 22, second, 0, second.length);
-  const [lost] = await fixture.waitForResponses();
+  const [lost] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
   log.fetch(GROUP, 1, 1, MiB, 23);
-  const [fetched] = await fixture.waitForResponses();
+  const [fetched] = await driver.waitForResponses();
   const tail = new Uint8Array(4096);
   const bytes = log.readTail(GROUP, 1, 1, MiB, tail, 0);
   assert.deepEqual(fetched?.bytes, tail.slice(0, bytes));
   log.fetch(GROUP, 2, 2, MiB, 24);
-  const [outOfRange] = await fixture.waitForResponses();
+  const [outOfRange] = await driver.waitForResponses();
   assert.equal(errorCodeFromWire(outOfRange?.status ?? 0), 'ERAFT_BAD_REQUEST');
-  await fixture.close();
+  await driver.close();
 });
 
 test('a cached read synchronously returns the value, reports a missing key, or reports the required buffer size', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  await fixture.writeAndApply(putBatch({ a: '12345' }));
-  const { stateMachine } = fixture.storage;
-  assert.equal(fixture.getCached('a'), '12345');
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  await driver.writeAndApply(putBatch({ a: '12345' }));
+  const { stateMachine } = driver.storage;
+  assert.equal(driver.getCached('a'), '12345');
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)), CACHED_READ.absent);
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4)), CACHED_READ.bufferTooSmall - 5);
-  await fixture.close();
+  await driver.close();
 });
 
 test('hard state, configuration, entries and the applied index survive a reopen', async (t) => {
   const dir = makeTempDir(t);
-  const fixture = await StorageDriver.open({ dir });
-  const directoryId = fixture.storage.identity.directoryId;
-  assert.equal(fixture.storage.identity.uninitialized, true);
-  fixture.storage.markInitialized();
-  assert.equal(fixture.storage.identity.uninitialized, false);
-  await fixture.writeAndApply(putBatch({ a: '1' }));
-  fixture.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
-  const walSequence = fixture.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
-  await fixture.close();
+  const driver = await StorageDriver.open({ dir });
+  const directoryId = driver.storage.identity.directoryId;
+  assert.equal(driver.storage.identity.uninitialized, true);
+  driver.storage.markInitialized();
+  assert.equal(driver.storage.identity.uninitialized, false);
+  await driver.writeAndApply(putBatch({ a: '1' }));
+  driver.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
+  const walSequence = driver.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
+  await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
+  await driver.close();
   const reopened = await StorageDriver.open({ dir });
   assert.deepEqual(
     [reopened.storage.identity.directoryId, reopened.storage.identity.uninitialized],
@@ -216,36 +216,36 @@ test('hard state, configuration, entries and the applied index survive a reopen'
 });
 
 test('a flush advances the flushed index, up to which the log may be compacted', async (t) => {
-  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
-  const { log, stateMachine } = fixture.storage;
-  await fixture.writeAndApply(putBatch({ a: '1' }));
+  const driver = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = driver.storage;
+  await driver.writeAndApply(putBatch({ a: '1' }));
   assert.equal(stateMachine.flushedIndex(GROUP), 0);
   stateMachine.flush();
-  await fixture.waitUntil(() => fixture.storage.poll().flushCount === 1);
+  await driver.waitUntil(() => driver.storage.poll().flushCount === 1);
   assert.equal(stateMachine.flushedIndex(GROUP), 1);
   log.compact(GROUP, 1);
   assert.equal(log.compactedIndex(GROUP), 0, 'compaction deletes only whole segments');
-  const stats = fixture.storage.stats();
+  const stats = driver.storage.stats();
   assert.ok(stats.syncCount > 0 && stats.syncBuckets.length === stats.syncBucketMicros.length + 1);
-  await fixture.close();
+  await driver.close();
 });
 
 test('an overloaded WAL rejects records but still accepts hard state', async (t) => {
-  const fixture = await StorageDriver.open({
+  const driver = await StorageDriver.open({
     dir: makeTempDir(t),
     queueBytesMax: 1,
     mode: 'stepped',
     memoryDisk: t.name,
   });
-  const record = fixture.buildRecord(putBatch({ a: '1' }));
-  fixture.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
-  const next = fixture.buildRecord(putBatch({ a: '2' }));
+  const record = driver.buildRecord(putBatch({ a: '1' }));
+  driver.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
+  const next = driver.buildRecord(putBatch({ a: '2' }));
   assert.throws(
-    () => fixture.storage.log.submit(next, 0, next.length, new Float64Array(0), 0),
+    () => driver.storage.log.submit(next, 0, next.length, new Float64Array(0), 0),
     (error) => EraftError.is(error) && error.code === 'ERAFT_OVERLOADED' && error.outcome === 'not-applied',
   );
-  assert.ok(fixture.storage.log.submit(next, 0, 0, new Float64Array([GROUP, 2, 1, 0]), 1) > 0);
-  await fixture.close();
+  assert.ok(driver.storage.log.submit(next, 0, 0, new Float64Array([GROUP, 2, 1, 0]), 1) > 0);
+  await driver.close();
 });
 
 test('the error codes in Rust match those in TypeScript', () => {

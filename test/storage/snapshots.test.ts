@@ -29,18 +29,18 @@ import {
 import { errorWithCode } from './error-matcher.js';
 
 /** Identifies the cluster to which a data directory belongs. */
-const CLUSTER = '0123456789abcdef0123456789abcdef';
+const BOOTSTRAP_ID = '0123456789abcdef0123456789abcdef';
 /** An encoded membership, which the storage engine treats as opaque bytes. */
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 
 const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
-  StorageDriver.open({ dir, nodeId, bootstrapId: CLUSTER });
+  StorageDriver.open({ dir, nodeId, bootstrapId: BOOTSTRAP_ID });
 
 /** Scans the store and returns its entries as `key=value`. */
-async function entriesOf(fixture: StorageDriver): Promise<string[]> {
+async function entriesOf(driver: StorageDriver): Promise<string[]> {
   const request = fullScanRequest(100, SNAPSHOT.none);
-  fixture.storage.stateMachine.scan(GROUP, 1, request, 0, request.length);
-  const { entries } = decodeScanPage(await expectResponse(fixture, 1));
+  driver.storage.stateMachine.scan(GROUP, 1, request, 0, request.length);
+  const { entries } = decodeScanPage(await expectResponse(driver, 1));
   const pairs: string[] = [];
   while (entries.next()) pairs.push(`${Buffer.from(entries.copyKey())}=${Buffer.from(entries.copyValue())}`);
   assert.ok(pairs.length > 0);
@@ -48,24 +48,24 @@ async function entriesOf(fixture: StorageDriver): Promise<string[]> {
 }
 
 /** Waits for the only pending response, asserts that it has `tag` and is a success, and returns its bytes. */
-async function expectResponse(fixture: StorageDriver, tag: number): Promise<Uint8Array> {
-  const [response] = await fixture.waitForResponses();
+async function expectResponse(driver: StorageDriver, tag: number): Promise<Uint8Array> {
+  const [response] = await driver.waitForResponses();
   assert.ok(response);
   assert.deepEqual([response.tag, response.status], [tag, 0], Buffer.from(response.bytes).toString());
   return response.bytes;
 }
 
-async function nextErrorCode(fixture: StorageDriver): Promise<string | undefined> {
-  const [response] = await fixture.waitForResponses();
+async function nextErrorCode(driver: StorageDriver): Promise<string | undefined> {
+  const [response] = await driver.waitForResponses();
   return errorCodeFromWire(response?.status ?? 0);
 }
 
 const nextChunkIndex = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
 
-async function createSnapshot(fixture: StorageDriver): Promise<Snapshot> {
-  fixture.storage.snapshots.create(GROUP, 1);
-  assert.equal((await expectResponse(fixture, 1)).length, 0);
-  const latest = fixture.storage.snapshots.latest(GROUP);
+async function createSnapshot(driver: StorageDriver): Promise<Snapshot> {
+  driver.storage.snapshots.create(GROUP, 1);
+  assert.equal((await expectResponse(driver, 1)).length, 0);
+  const latest = driver.storage.snapshots.latest(GROUP);
   assert.ok(latest);
   return latest;
 }
@@ -85,8 +85,8 @@ async function sendChunks(
   for (let sent = 0; sent < chunksMax && next < snapshot.chunks; sent++) {
     from.storage.snapshots.readChunk(snapshot.id, next, 3);
     const chunk = await expectResponse(from, 3);
-    const slab = Buffer.concat([Buffer.from('before'), chunk]);
-    to.storage.snapshots.receiveChunk(GROUP, next, slab, 6, slab.length, 4);
+    const buffer = Buffer.concat([Buffer.from('before'), chunk]);
+    to.storage.snapshots.receiveChunk(GROUP, next, buffer, 6, buffer.length, 4);
     next = nextChunkIndex(await expectResponse(to, 4));
   }
   return next;
@@ -94,14 +94,14 @@ async function sendChunks(
 
 /** Opens a storage engine and writes `entries` entries with large values that compress poorly. */
 async function openWithEntries(dir: string, entries: number): Promise<StorageDriver> {
-  const fixture = await open(dir, 1);
+  const driver = await open(dir, 1);
   for (let n = 0; n < entries; n++) {
     const noise = Array.from({ length: 40_000 }, (_, at) => String.fromCharCode(33 + ((n * 31 + at * at) % 89)));
-    await fixture.writeAndApply(putBatch({ [`key-${n}`]: noise.join('') }));
+    await driver.writeAndApply(putBatch({ [`key-${n}`]: noise.join('') }));
   }
-  const walSequence = fixture.storage.log.saveConf(GROUP, entries, CONF);
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
-  return fixture;
+  const walSequence = driver.storage.log.saveConf(GROUP, entries, CONF);
+  await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
+  return driver;
 }
 
 test('a snapshot transfer resumes after the receiver restarts, and the installed state matches the sender', async (t) => {
@@ -172,27 +172,27 @@ test('invalid snapshot calls and corrupt chunks are rejected, and the transfer c
 
 test('a held snapshot is kept after newer ones are created, until it is released', async (t) => {
   const dir = makeTempDir(t);
-  const fixture = await openWithEntries(dir, 2);
-  const first = await createSnapshot(fixture);
-  assert.equal(fixture.storage.snapshots.retain(first.id), true);
-  await fixture.writeAndApply(putBatch({ a: '1' }));
-  await createSnapshot(fixture);
+  const driver = await openWithEntries(dir, 2);
+  const first = await createSnapshot(driver);
+  assert.equal(driver.storage.snapshots.retain(first.id), true);
+  await driver.writeAndApply(putBatch({ a: '1' }));
+  await createSnapshot(driver);
   const files = (): string[] => readdirSync(join(dir, 'snapshots'));
   assert.equal(files().length, 2);
-  fixture.storage.snapshots.release(first.id);
-  await createSnapshot(fixture); // Requests run in order, so the release has completed after this call.
+  driver.storage.snapshots.release(first.id);
+  await createSnapshot(driver); // Requests run in order, so the release has completed after this call.
   assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
-  assert.equal(fixture.storage.snapshots.retain(first.id), false);
-  await fixture.close();
+  assert.equal(driver.storage.snapshots.retain(first.id), false);
+  await driver.close();
 });
 
 /** Creates a snapshot, concatenates its chunks into a file, and returns the path. */
-async function writeBackup(t: TestContext, fixture: StorageDriver): Promise<string> {
-  const snapshot = await createSnapshot(fixture);
+async function writeBackup(t: TestContext, driver: StorageDriver): Promise<string> {
+  const snapshot = await createSnapshot(driver);
   const chunks: Uint8Array[] = [];
   for (let n = 0; n < snapshot.chunks; n++) {
-    fixture.storage.snapshots.readChunk(snapshot.id, n, 9);
-    chunks.push(await expectResponse(fixture, 9));
+    driver.storage.snapshots.readChunk(snapshot.id, n, 9);
+    chunks.push(await expectResponse(driver, 9));
   }
   const bytes = Buffer.concat(chunks);
   assert.equal(bytes.length, snapshot.bytes);
@@ -202,8 +202,8 @@ async function writeBackup(t: TestContext, fixture: StorageDriver): Promise<stri
 }
 
 test('the concatenated chunks are a backup that can be inspected and restored into a new cluster', async (t) => {
-  const fixture = await openWithEntries(makeTempDir(t), 3);
-  const file = await writeBackup(t, fixture);
+  const driver = await openWithEntries(makeTempDir(t), 3);
+  const file = await writeBackup(t, driver);
   const backupInfo = await inspectFiles(file);
   assert.ok(backupInfo.kind === 'snapshot');
   assert.deepEqual(
@@ -215,7 +215,7 @@ test('the concatenated chunks are a backup that can be inspected and restored in
       backupInfo.nextRevision,
       backupInfo.conf,
     ],
-    [CLUSTER, 3, 3, 0, 4, '01020304'],
+    [BOOTSTRAP_ID, 3, 3, 0, 4, '01020304'],
   );
   const dir = join(makeTempDir(t), 'restored');
   const conf = Uint8Array.from([9, 9]);
@@ -226,7 +226,7 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   assert.ok(dirInfo.kind === 'data');
   assert.deepEqual([dirInfo.backup, dirInfo.nodeId], [backupInfo.id, 5]);
   assert.ok(
-    ![CLUSTER, options.bootstrapId].includes(dirInfo.bootstrapId),
+    ![BOOTSTRAP_ID, options.bootstrapId].includes(dirInfo.bootstrapId),
     'the restored cluster must have a new bootstrap id',
   );
   assert.deepEqual(
@@ -236,17 +236,17 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   assert.equal((await inspectFiles(join(dir, 'log'))).kind, 'log');
   const restored = await StorageDriver.open(options);
   assert.equal(dirInfo.store?.[0]?.keys, 3);
-  assert.deepEqual(await entriesOf(restored), await entriesOf(fixture));
+  assert.deepEqual(await entriesOf(restored), await entriesOf(driver));
   // Revisions resume far above any that the old cluster may have used since the backup.
   assert.deepEqual([restored.lastIndex, restored.nextRevision], [3, 2 ** 32 + 4]);
   await restored.writeAndApply(putBatch({ more: '1' }));
   await restored.close();
-  await fixture.close();
+  await driver.close();
 });
 
 test('restoring a truncated or missing backup fails and creates no directory', async (t) => {
-  const fixture = await openWithEntries(makeTempDir(t), 1);
-  const file = await writeBackup(t, fixture);
+  const driver = await openWithEntries(makeTempDir(t), 1);
+  const file = await writeBackup(t, driver);
   writeFileSync(`${file}.cut`, (await import('node:fs')).readFileSync(file).subarray(0, -8));
   const dir = join(makeTempDir(t), 'restored');
   const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL_STORAGE_OPTIONS };
@@ -254,7 +254,7 @@ test('restoring a truncated or missing backup fails and creates no directory', a
   await assert.rejects(inspectFiles(`${file}.cut`), errorWithCode('ERAFT_DATA_DAMAGED'));
   await assert.rejects(restoreDataDir(`${file}.none`, CONF, options), errorWithCode('ERAFT_IO'));
   assert.equal(existsSync(dir), false);
-  await fixture.close();
+  await driver.close();
 });
 
 /** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
@@ -263,7 +263,7 @@ async function openStepped(name: string, entries: number): Promise<Storage> {
   const options = {
     dir: '/data',
     nodeId: 1,
-    bootstrapId: CLUSTER,
+    bootstrapId: BOOTSTRAP_ID,
     memoryDisk: name,
     mode: 'stepped',
     entropy,
@@ -273,10 +273,10 @@ async function openStepped(name: string, entries: number): Promise<Storage> {
     ...options,
     onProgress: () => assert.fail('onProgress must not be called in stepped mode'),
   });
-  const slab = new Uint8Array(RECORD_HEADER_BYTES);
+  const buffer = new Uint8Array(RECORD_HEADER_BYTES);
   for (let index = 1; index <= entries; index++) {
-    storage.log.sealRecord(slab, 0, slab.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);
-    storage.log.submit(slab, 0, slab.length, new Float64Array(0), 0);
+    storage.log.sealRecord(buffer, 0, buffer.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);
+    storage.log.submit(buffer, 0, buffer.length, new Float64Array(0), 0);
   }
   while (storage.step());
   storage.stateMachine.apply(GROUP, entries, false, true);

@@ -8,25 +8,25 @@ const { dir, scenario, token } = workerData as { dir?: string; scenario: string;
 if (token !== undefined) {
   // The token identifies the parent's storage engine. This thread applies entry 2, fetches it from the log with tag 5,
   // and reports the results and responses that it received.
-  const fixture = StorageDriver.attach((onProgress) => attachStorage(token, onProgress));
-  fixture.storage.stateMachine.apply(GROUP, 2, true, true);
-  await fixture.waitUntil(
-    () => fixture.storage.stateMachine.appliedIndex(GROUP) >= 2 && fixture.storage.poll().resultsBytes > 0,
+  const driver = StorageDriver.attach((onProgress) => attachStorage(token, onProgress));
+  driver.storage.stateMachine.apply(GROUP, 2, true, true);
+  await driver.waitUntil(
+    () => driver.storage.stateMachine.appliedIndex(GROUP) >= 2 && driver.storage.poll().resultsBytes > 0,
   );
-  fixture.storage.log.fetch(GROUP, 2, 2, 1 << 20, 5);
-  const answers = await fixture.waitForResponses();
+  driver.storage.log.fetch(GROUP, 2, 2, 1 << 20, 5);
+  const responses = await driver.waitForResponses();
   const report = {
-    results: fixture.takeResults().map((item) => item.lastIndex),
-    tags: answers.map((item) => item.tag),
-    value: fixture.getCached('b'),
+    results: driver.takeResults().map((item) => item.lastIndex),
+    tags: responses.map((item) => item.tag),
+    value: driver.getCached('b'),
   };
-  await fixture.close();
+  await driver.close();
   parentPort?.postMessage(report);
 } else {
-  const fixture = await StorageDriver.open({ dir: dir ?? '', inlineBytesMax: 0 });
-  for (let n = 0; n < 100; n++) fixture.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
-  await fixture.waitUntil(() => fixture.storage.poll().durableSeq > 0);
-  fixture.storage.stateMachine.apply(GROUP, 1, true, true);
+  const driver = await StorageDriver.open({ dir: dir ?? '', inlineBytesMax: 0 });
+  for (let n = 0; n < 100; n++) driver.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
+  await driver.waitUntil(() => driver.storage.poll().durableSeq > 0);
+  driver.storage.stateMachine.apply(GROUP, 1, true, true);
   if (scenario === 'exit') process.exit(7);
   parentPort?.postMessage('open');
   setInterval(() => undefined, 60_000); // Keeps the thread alive until it is terminated.

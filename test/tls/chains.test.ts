@@ -38,11 +38,14 @@ storeTest('a node rejects its own certificate chain if its peers would reject it
     'wrong key usage',
     await rejectionMessage(loadWithIntermediate('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'),
   );
-  const constrained = await rejectionMessage(
+  const nameConstraintError = await rejectionMessage(
     loadWithIntermediate('nameConstraints=permitted;DNS:other.test'),
     'ERAFT_TLS',
   );
-  assertGolden('name constraint', constrained.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'));
+  assertGolden(
+    'name constraint',
+    nameConstraintError.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'),
+  );
 });
 
 storeTest('a renewal that omits a host of the old certificate is rejected', async (_, dir) => {

@@ -35,9 +35,9 @@ import { clientRejectionReason, maskDates } from './rejections.js';
 const assertGolden = goldenFile(import.meta.url);
 const LISTENERS = { listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT };
 const timeoutMs = 30_000;
-const get = (path: string, extraHeaders = ''): string =>
+const getRequest = (path: string, extraHeaders = ''): string =>
   `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${extraHeaders}\r\n`;
-const UPGRADE = get(
+const UPGRADE_REQUEST = getRequest(
   '/v1/ws',
   'Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n',
 );
@@ -62,7 +62,7 @@ for (const server of HTTP_BACKENDS) {
     await redis.set('a', largeValue).finally(() => redis.disconnect());
     assert.ok((await httpGet(address, '/v1/kv/a', { tls: { ca }, timeoutMs })).body === largeValue);
     assert.match(
-      await sendAndReadReply(address, { ca }, get('/health', 'Connection: Upgrade\r\nUpgrade: h2c\r\n')),
+      await sendAndReadReply(address, { ca }, getRequest('/health', 'Connection: Upgrade\r\nUpgrade: h2c\r\n')),
       /^HTTP\/1.1 200/,
     );
 
@@ -75,7 +75,7 @@ for (const server of HTTP_BACKENDS) {
     const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 5_000 : timeoutMs });
     const plaintextError = await rejectionMessage(connecting, server === 'uws' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS');
     assertGolden(`client: no TLS, ${server}`, plaintextError);
-    assert.doesNotMatch(await sendAndReadReply(address, undefined, get('/v1/kv/a')), /200/);
+    assert.doesNotMatch(await sendAndReadReply(address, undefined, getRequest('/v1/kv/a')), /200/);
     assertGolden('port: no TLS', clientRejectionReason(await sendAndReadReply(redisAddress, undefined, 'GET a\r\n')));
     // Idle connections must not prevent the store from closing.
     for (const endpoint of [address, redisAddress])
@@ -119,7 +119,7 @@ storeTest(
     ] as const;
     const probeAllProtocols = (tls: Partial<Pems> | undefined): Promise<string[]> =>
       Promise.all([
-        ...[UPGRADE, get('/'), get('/metrics'), get('/v1/kv/a')].map((request) =>
+        ...[UPGRADE_REQUEST, getRequest('/'), getRequest('/metrics'), getRequest('/v1/kv/a')].map((request) =>
           sendAndReadReply(address, tls, request),
         ),
         sendAndReadReply(redisAddress, tls, 'PING\r\n'),
@@ -141,8 +141,8 @@ storeTest('with access control, a client certificate authenticates its user on e
   await using client = await Client.connect(address, { tls: alice, timeoutMs });
   assert.equal((await client.users.whoami()).name, 'alice');
   await assert.rejects(client.put('a', 'no'), { code: 'ERAFT_FORBIDDEN' });
-  assert.match(await sendAndReadReply(address, alice, get('/v1/kv/a')), /^HTTP\/1.1 200/);
-  assert.match(await sendAndReadReply(address, alice, get('/metrics')), /^HTTP\/1.1 403/);
+  assert.match(await sendAndReadReply(address, alice, getRequest('/v1/kv/a')), /^HTTP\/1.1 200/);
+  assert.match(await sendAndReadReply(address, alice, getRequest('/metrics')), /^HTTP\/1.1 403/);
   assert.match(await sendAndReadReply(redisAddress, alice, 'GET a\r\n'), /yes/);
   for (const tls of [
     { ca },
@@ -151,7 +151,7 @@ storeTest('with access control, a client certificate authenticates its user on e
     await issueClientCert('alice', {}, UNTRUSTED_CA),
   ]) {
     await assert.rejects(Client.connect(address, { tls, timeoutMs }), { code: /UNAUTHENTICATED|TLS/ });
-    assert.match(await sendAndReadReply(address, tls, get('/v1/kv/a')), /^HTTP\/1.1 40[13]/);
+    assert.match(await sendAndReadReply(address, tls, getRequest('/v1/kv/a')), /^HTTP\/1.1 40[13]/);
     assert.match(await sendAndReadReply(redisAddress, tls, 'GET a\r\n'), /^-(NOAUTH|ERR ERAFT_TLS)/);
   }
 });
@@ -164,7 +164,7 @@ storeTest('while TLS is optional, plaintext clients are served and counted', asy
   assert.equal((await store.metrics()).tls?.plainConnections, 1);
   await client.close();
   for (const tls of [undefined, { ca }]) {
-    assert.match(await sendAndReadReply(address, tls, get('/health')), /^HTTP\/1.1 200/);
+    assert.match(await sendAndReadReply(address, tls, getRequest('/health')), /^HTTP\/1.1 200/);
     assert.match(await sendAndReadReply(redisAddress, tls, 'PING\r\n'), /PONG/);
   }
   await pollUntil(async () => (await store.metrics()).tls?.plainConnections === 0);
@@ -175,12 +175,12 @@ test('a client that disconnects during the handshake frees its slot without wait
 }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await issueNodeCert(1), { clock });
-  const gate = tls.createAcceptor({
+  const acceptor = tls.createAcceptor({
     accepts: 'clients',
     onAccepted: () => assert.fail('the connection must not be accepted'),
     encodeRejection: String,
   });
-  const server = createServer({ allowHalfOpen: true }, (socket) => gate.accept(socket));
+  const server = createServer({ allowHalfOpen: true }, (socket) => acceptor.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
   for (const bytes of ['', '\x16\x03\x01', 'plain'])
@@ -194,18 +194,18 @@ test('when too many handshakes are pending, an idle one is evicted for the new c
 }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await issueNodeCert(1), { clock });
-  const gate = tls.createAcceptor({
+  const acceptor = tls.createAcceptor({
     accepts: 'clients',
     pendingMax: 2,
     onAccepted: () => assert.fail('the connection must not be accepted'),
     encodeRejection: String,
   });
-  const server = createServer((socket) => gate.accept(socket));
+  const server = createServer((socket) => acceptor.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
   await Promise.race([1, 2, 3].map(() => once(connect(port, '127.0.0.1').resume(), 'close')));
-  assert.equal(gate.pendingSockets.length, 2);
-  gate.close();
+  assert.equal(acceptor.pendingSockets.length, 2);
+  acceptor.close();
   await once(server.close(), 'close');
 });
 

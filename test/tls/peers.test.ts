@@ -65,11 +65,11 @@ storeTest('a node starts only with its own certificate, and errors do not reveal
   await assert.rejects(open({ listen, tls: { ...tls, ca: undefined } }), { code: 'ERAFT_CONFIG', message: /--tls-ca/ });
   assertGolden('start: key of another certificate', await rejectionOf({ ...tls, key: UNTRUSTED_CA.key }));
   assertGolden('start: missing key file', await rejectionOf({ ...tls, key: 'absent.key' }));
-  const encoded = await rejectionOf({ ...tls, key: btoa(tls.key) });
-  assert.ok(!encoded.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
+  const encodedKeyError = await rejectionOf({ ...tls, key: btoa(tls.key) });
+  assert.ok(!encodedKeyError.includes(btoa(tls.key).slice(0, 60)), 'the message contains the key');
   // The rest of the message varies: depending on its random bytes, the key may also be too long for a file name.
-  assertMentions(encoded, 'tls.key');
-  assertGolden('start: encoded key', encoded.split(':')[0] ?? '');
+  assertMentions(encodedKeyError, 'tls.key');
+  assertGolden('start: encoded key', encodedKeyError.split(':')[0] ?? '');
 });
 
 storeTest("a peer must present its own node's certificate, on both outgoing and incoming connections", async (open) => {
@@ -80,9 +80,9 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
     socket.on('error', () => undefined).on('data', (bytes) => received.push(bytes)),
   );
   await once(server.listen(parseHostPort(peers[2])).unref(), 'listening');
-  const start = async (refusals: string[]): Promise<Store> => {
+  const start = async (rejectionReasons: string[]): Promise<Store> => {
     const log: Logger['info'] = (_, fields) => {
-      if (fields?.code === 'ERAFT_TLS' && fields.peer === 2) refusals.push(String(fields.reason));
+      if (fields?.code === 'ERAFT_TLS' && fields.peer === 2) rejectionReasons.push(String(fields.reason));
     };
     return open({
       id: 1,
@@ -93,11 +93,11 @@ storeTest("a peer must present its own node's certificate, on both outgoing and 
   };
   for (const [tls, label] of impostors) {
     server.setSecureContext(tls);
-    const refusals: string[] = [];
-    await using _ = await start(refusals);
-    await pollUntil(() => received.length > 0 || refusals.length > 0);
+    const rejectionReasons: string[] = [];
+    await using _ = await start(rejectionReasons);
+    await pollUntil(() => received.length > 0 || rejectionReasons.length > 0);
     assert.equal(received.length, 0, `the node sent data to an impostor: ${label}`);
-    assertGolden(`outgoing: ${label}`, refusals[0] ?? '');
+    assertGolden(`outgoing: ${label}`, rejectionReasons[0] ?? '');
   }
   server.setSecureContext(genuine);
   await start([]);
@@ -146,9 +146,9 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
   const ports = Object.entries({ 'peer port': peers[1], 'client port': address });
   for (const [port, endpoint] of ports)
     assertGolden(`join at the ${port}: no TLS`, await rejectionOf(endpoint, undefined));
-  const idInUse = await rejectionOf(address, await issueNodeCert(2));
-  assertMentions(idInUse, 'eraft cert node 3');
-  assertGolden('join: certificate of a member', idInUse);
+  const idInUseError = await rejectionOf(address, await issueNodeCert(2));
+  assertMentions(idInUseError, 'eraft cert node 3');
+  assertGolden('join: certificate of a member', idInUseError);
   assert.deepEqual(await nodeIds(), [1, 2]);
 
   const [cert3, cert4] = [await issueNodeCert(3), await issueNodeCert(4)];
@@ -159,9 +159,9 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
   await store.cluster.remove(4);
   await node4.close();
   for (const [port, endpoint] of ports) {
-    const removed = await rejectionOf(endpoint, cert4);
-    assertMentions(removed, 'eraft cert node 5');
-    assertGolden(`join at the ${port}: certificate of a removed node`, removed);
+    const removedNodeError = await rejectionOf(endpoint, cert4);
+    assertMentions(removedNodeError, 'eraft cert node 5');
+    assertGolden(`join at the ${port}: certificate of a removed node`, removedNodeError);
   }
   assert.deepEqual(await nodeIds(), [1, 2, 3]);
 });
@@ -183,8 +183,8 @@ storeTest('a replicated state machine with TLS commits proposals and rejects pla
       stateMachine: stateMachine(),
     });
   const both = await Promise.all([start(1), start(2)]);
-  await using one = both[0];
-  await using _two = both[1];
-  assert.equal(await one.propose('x', { timeoutMs: 30_000 }), 'done');
+  await using first = both[0];
+  await using _second = both[1];
+  assert.equal(await first.propose('x', { timeoutMs: 30_000 }), 'done');
   assertGolden('incoming: no TLS', peerRejectionReason(await sendAndReadReply(peers[1], undefined, 'hello')));
 });

@@ -77,14 +77,14 @@ describe('renewal', { concurrency: true }, () => {
 
   for (const server of HTTP_BACKENDS) {
     storeTest(`${server}: swapping a symlink renews the certificate without closing connections`, async (open, dir) => {
-      const mount = async (version: string): Promise<string> => {
+      const installVersion = async (version: string): Promise<string> => {
         const pems = await issueNodeCert(1);
         await writePemFiles(join(dir, version), pems);
         await symlink(version, join(dir, 'next'));
         await rename(join(dir, 'next'), join(dir, 'now'));
         return pems.cert;
       };
-      await mount('0');
+      await installVersion('0');
       const store = await open({ dir: join(dir, 'data'), tls: pemPathsIn(join(dir, 'now')) });
       const { address, redisAddress = '' } = await store.serve({
         listen: ANY_LOCAL_PORT,
@@ -95,7 +95,7 @@ describe('renewal', { concurrency: true }, () => {
       const states: string[] = [];
       client.on('state', (state) => states.push(state));
       for (const version of ['1', '2']) {
-        const cert = await mount(version);
+        const cert = await installVersion(version);
         await pollUntil(async () => (await fetchServerCert(redisAddress)) === cert);
         assert.equal(await fetchServerCert(address), cert);
         await client.put('a', version);

@@ -15,7 +15,7 @@ const assertGolden = goldenFile(import.meta.url);
 
 const LEVEL = BUILD.levels[0];
 
-function localView(overrides: Partial<LocalIdentity>): LocalIdentity {
+function localIdentity(overrides: Partial<LocalIdentity>): LocalIdentity {
   const memberDirectoryId = (id: number) => (id === 1 ? 'new' : undefined);
   return {
     bootstrapId: 'f',
@@ -35,20 +35,20 @@ function hello(overrides: Partial<PeerHello>): PeerHello {
 }
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
-  const rejection = validateHello(localView({}), hello({ knownDirectoryId: 'old' }), null);
+  const rejection = validateHello(localIdentity({}), hello({ knownDirectoryId: 'old' }), null);
   assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_IDENTITY_MISMATCH', 1]);
   assertGolden('emptied replica', rejection?.publicReason ?? '');
   const duplicateId = validateHello(
-    localView({}),
+    localIdentity({}),
     hello({ knownDirectoryId: 'new', node: 1, directoryId: 'other' }),
     null,
   );
   assert.equal(duplicateId?.code, 'ERAFT_CONFIG');
-  const removedPeer = validateHello(localView({ highestNodeId: 4 }), hello({ knownDirectoryId: 'new' }), null);
+  const removedPeer = validateHello(localIdentity({ highestNodeId: 4 }), hello({ knownDirectoryId: 'new' }), null);
   assertGolden('removed replica', removedPeer?.publicReason ?? '');
 });
 
 test('a node that is dialled under another node id suggests eraft node replace', () => {
-  const rejection = validateHello(localView({}), hello({ to: 4 }), null);
+  const rejection = validateHello(localIdentity({}), hello({ to: 4 }), null);
   assert.match(rejection?.publicReason ?? '', /eraft node replace 4 1\b/);
 });

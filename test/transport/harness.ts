@@ -120,12 +120,14 @@ export class RecordingHandler implements NetworkHandler {
   }
 
   waitForConnected(id: number): Promise<RecordedEvent> {
-    return this.waitFor((n) => n.kind === 'connected' && n.id === id && n.value === true);
+    return this.waitFor((recorded) => recorded.kind === 'connected' && recorded.id === id && recorded.value === true);
   }
 
   async waitForPeerError(code: string): Promise<PeerError> {
-    const hasCode = (t: PeerError | null): boolean => t?.code === code;
-    const event = await this.waitFor((n) => n.kind === 'peerError' && hasCode(n.value as PeerError | null));
+    const hasCode = (error: PeerError | null): boolean => error?.code === code;
+    const event = await this.waitFor(
+      (recorded) => recorded.kind === 'peerError' && hasCode(recorded.value as PeerError | null),
+    );
     return event.value as PeerError;
   }
 

@@ -20,7 +20,7 @@ class TermRecorder implements NetworkHandler {
   }
 
   hello(to: number): PeerHello {
-    const names = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
+    const clusterAndAddresses = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
     const incarnations = {
       incarnation: '1'.repeat(16),
       knownIncarnations: [],
@@ -38,7 +38,7 @@ class TermRecorder implements NetworkHandler {
     return {
       version: '1.2.3',
       levelMax: 1,
-      ...names,
+      ...clusterAndAddresses,
       ...incarnations,
       ...identity,
       frameBytesMax: 1,

@@ -33,14 +33,16 @@ test('two nodes connect, exchange hellos, and deliver frames in order in both di
   assert.ok(b.network.send(1, forwardFrame(0, ''), []));
   a.network.flush();
   b.network.flush();
-  await b.handler.waitFor((n) => n.kind === 'frame' && (n.value as { tail: string }).tail === 'tail 99');
-  await a.handler.waitFor((n) => n.kind === 'frame');
-  const tails = b.handler.events.flatMap((n) => (n.kind === 'frame' ? [(n.value as { tail: string }).tail] : []));
+  await b.handler.waitFor((event) => event.kind === 'frame' && (event.value as { tail: string }).tail === 'tail 99');
+  await a.handler.waitFor((event) => event.kind === 'frame');
+  const tails = b.handler.events.flatMap((event) =>
+    event.kind === 'frame' ? [(event.value as { tail: string }).tail] : [],
+  );
   assert.deepEqual(
-    tails.filter((t) => t !== ''),
+    tails.filter((tail) => tail !== ''),
     Array.from({ length: 100 }, (_, i) => `tail ${i}`),
   );
-  const helloEvent = a.handler.events.find((n) => n.kind === 'hello');
+  const helloEvent = a.handler.events.find((event) => event.kind === 'hello');
   assert.equal((helloEvent as { value: { clientAddress: string } }).value.clientAddress, 'client-2');
   await closeAll(a, b);
 });
@@ -81,10 +83,10 @@ test('frames of every size up to the limit arrive intact', async () => {
     );
     a.network.flush();
   }
-  await b.handler.waitFor((n) => n.kind === 'frame' && (n.value as { tail: string }).tail.length === 10);
-  const receivedSizes = b.handler.events.flatMap((n) => {
-    if (n.kind !== 'frame') return [];
-    const { kind, tail } = n.value as { kind: number; tail: string };
+  await b.handler.waitFor((event) => event.kind === 'frame' && (event.value as { tail: string }).tail.length === 10);
+  const receivedSizes = b.handler.events.flatMap((event) => {
+    if (event.kind !== 'frame') return [];
+    const { kind, tail } = event.value as { kind: number; tail: string };
     return kind === PEER_FRAME.forwardRequest ? [tail.length] : [];
   });
   assert.deepEqual(receivedSizes, sizes);
@@ -125,11 +127,11 @@ for (const [name, handler, code] of rejections) {
     if (handler.ownHello.node === 2) await b.handler.waitForPeerError(code);
     a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
     const count = a.handler.events.filter(
-      (n) => n.kind === 'peerError' && (n.value as PeerError | null)?.code === code,
+      (event) => event.kind === 'peerError' && (event.value as PeerError | null)?.code === code,
     ).length;
     assert.ok(count <= 2, `the error was reported ${count} times`);
     assert.ok(!a.network.connected(2) && !b.network.connected(1));
-    assert.ok(!a.handler.events.some((n) => n.kind === 'hello' && n.id === 2));
+    assert.ok(!a.handler.events.some((event) => event.kind === 'hello' && event.id === 2));
     await closeAll(a, b);
   });
 }
@@ -166,7 +168,9 @@ for (const [name, bytes] of invalidInputs) {
     socket.write(bytes);
     await once(socket, 'close');
     assert.ok(
-      !a.handler.events.some((n) => n.kind === 'peerError' && (n.value as PeerError | null)?.source === 'peer'),
+      !a.handler.events.some(
+        (event) => event.kind === 'peerError' && (event.value as PeerError | null)?.source === 'peer',
+      ),
     );
     await closeAll(a, b);
   });
@@ -225,7 +229,9 @@ test('if a peer stops reading, its queue stays within the limit and further fram
   stalledSocket.pause();
   stalledSocket.write(toWireBytes(hello()));
   await a.handler.waitFor(
-    (n) => n.kind === 'hello' && a.handler.events.filter((m) => m.kind === 'hello' && m.id === 2).length >= 3,
+    (event) =>
+      event.kind === 'hello' &&
+      a.handler.events.filter((other) => other.kind === 'hello' && other.id === 2).length >= 3,
   );
   const tail = Buffer.alloc(100_000);
   let accepted = 0;
@@ -257,7 +263,7 @@ test('a peer that stops and restarts is reconnected', async () => {
   await startAndConnect(a, b);
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
   await b.network.close();
-  await a.handler.waitFor((n) => n.kind === 'connected' && n.value === false);
+  await a.handler.waitFor((event) => event.kind === 'connected' && event.value === false);
   const restarted = createTestNode(2);
   await restarted.network.start(restarted.handler);
   restarted.network.setAddress(1, `127.0.0.1:${a.network.port}`);

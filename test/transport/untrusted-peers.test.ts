@@ -79,7 +79,7 @@ test('a rejected hello with the id of a connected peer causes no error for that 
   socket.write(helloOf(new RecordingHandler(2, { directoryId: directoryIdOf(9) })));
   await readUntilClose(socket);
   assert.deepEqual(
-    a.handler.events.slice(before).filter((n) => n.kind === 'peerError'),
+    a.handler.events.slice(before).filter((event) => event.kind === 'peerError'),
     [],
   );
   assert.ok(a.network.connected(2));
@@ -96,15 +96,15 @@ test('a second process with the same node id is rejected, naming both, until the
   await Promise.all([a.handler.waitForConnected(2), b.handler.waitForConnected(1)]);
   await duplicate.network.start(duplicate.handler);
   duplicate.network.setAddress(1, `127.0.0.1:${a.network.port}`);
-  for (const report of await Promise.all(
+  for (const peerError of await Promise.all(
     [a, duplicate].map(({ handler }) => handler.waitForPeerError('ERAFT_DUPLICATE_NODE')),
   )) {
-    assert.ok(report.isAuthenticated);
-    assert.match(report.reason, /client-2.*client-of-the-copy/);
+    assert.ok(peerError.isAuthenticated);
+    assert.match(peerError.reason, /client-2.*client-of-the-copy/);
   }
   assert.ok(a.network.connected(2) && !duplicate.network.connected(1));
   assert.ok(
-    !a.handler.events.some((n) => n.kind === 'connected' && n.value === false),
+    !a.handler.events.some((event) => event.kind === 'connected' && event.value === false),
     'the connection to the first process must stay up',
   );
   await b.network.close();
@@ -125,9 +125,11 @@ test('a restarted peer reconnects immediately, and a disconnect is reported firs
   await b.network.close();
   await Promise.all([
     restarted.handler.waitForConnected(1),
-    a.handler.waitFor((n) => n.value === true && a.handler.events.indexOf(n) >= before),
+    a.handler.waitFor((event) => event.value === true && a.handler.events.indexOf(event) >= before),
   ]);
-  const connected = a.handler.events.slice(before).flatMap((n) => (n.kind === 'connected' ? [n.value] : []));
+  const connected = a.handler.events
+    .slice(before)
+    .flatMap((event) => (event.kind === 'connected' ? [event.value] : []));
   assert.deepEqual(connected, [false, true]);
   await closeAll(a, restarted);
 });
@@ -185,10 +187,11 @@ test('an unresolvable listen address or peer address is reported without failing
   const a = createTestNode(1, undefined, undefined, 'nowhere.invalid:2470');
   a.network.setAddress(2, 'nobody.invalid:2470');
   await a.network.start(a.handler);
-  const listening = await a.handler.waitFor((n) => n.kind === 'listening');
+  const listening = await a.handler.waitFor((event) => event.kind === 'listening');
   assert.match(String(listening.value), /nowhere\.invalid:2470/);
   const peerErrorEvent = await a.handler.waitFor(
-    (n) => n.kind === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as PeerError).reason),
+    (event) =>
+      event.kind === 'peerError' && event.id === 2 && /nobody\.invalid/.test((event.value as PeerError).reason),
   );
   assert.match((peerErrorEvent.value as PeerError).reason, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);

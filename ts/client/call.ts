@@ -69,7 +69,7 @@ export class PendingCalls {
   #count = 0;
   readonly #signals = new Map<AbortSignal, SignalSubscription>();
   #timer: Timer | undefined;
-  #timerAt = Number.POSITIVE_INFINITY;
+  #timerDeadline = Number.POSITIVE_INFINITY;
   #onIdle: (() => void) | undefined;
   readonly #requestEndOfTurn: () => void;
 
@@ -91,7 +91,7 @@ export class PendingCalls {
    * set.
    */
   get earliestDeadline(): number {
-    return this.#timerAt;
+    return this.#timerDeadline;
   }
 
   /** Tracks a call until it is settled. The caller must check first that `signal` is not already aborted. */
@@ -101,7 +101,7 @@ export class PendingCalls {
     else this.#last.next = call;
     this.#last = call;
     this.#count++;
-    if (call.deadline < this.#timerAt) this.#armTimer(call.deadline);
+    if (call.deadline < this.#timerDeadline) this.#armTimer(call.deadline);
     if (signal !== undefined) this.#subscribeToSignal(call, signal);
   }
 
@@ -175,7 +175,7 @@ export class PendingCalls {
     if (this.#count > 0 || this.#timer === undefined) return;
     this.#timer.cancel();
     this.#timer = undefined;
-    this.#timerAt = Number.POSITIVE_INFINITY;
+    this.#timerDeadline = Number.POSITIVE_INFINITY;
   }
 
   #handleIdle(): void {
@@ -187,7 +187,7 @@ export class PendingCalls {
 
   #armTimer(deadline: number): void {
     this.#timer?.cancel();
-    this.#timerAt = deadline;
+    this.#timerDeadline = deadline;
     this.#timer = this.#clock.after(Math.max(1, Math.ceil(deadline - this.#clock.now())), () => this.#expireCalls());
   }
 
@@ -197,7 +197,7 @@ export class PendingCalls {
    */
   #expireCalls(): void {
     this.#timer = undefined;
-    this.#timerAt = Number.POSITIVE_INFINITY;
+    this.#timerDeadline = Number.POSITIVE_INFINITY;
     const now = this.#clock.now();
     let earliest = Number.POSITIVE_INFINITY;
     const due: Call[] = [];
@@ -206,7 +206,7 @@ export class PendingCalls {
       else if (call.deadline < earliest) earliest = call.deadline;
     }
     for (const call of due) this.cancel(call, (outcome) => call.timeoutError(outcome));
-    if (this.#count > 0 && earliest < this.#timerAt) this.#armTimer(earliest);
+    if (this.#count > 0 && earliest < this.#timerDeadline) this.#armTimer(earliest);
   }
 }
 

@@ -95,13 +95,13 @@ const CLIENT_DEFAULTS = {
  * await client.put('user/1', 'Ada');
  */
 export class Client extends KeyValueClient {
-  readonly #connection: ConnectionState;
+  readonly #connection: ConnectionTracker;
 
   private constructor(
     transport: NetworkTransport,
     options: ClientOptions,
     environment: ClientEnvironment,
-    connection: ConnectionState,
+    connection: ConnectionTracker,
   ) {
     super({
       transport,
@@ -140,7 +140,7 @@ export class Client extends KeyValueClient {
   ): Promise<Client> {
     validateClientOptions(options);
     const timeoutMs = validateTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
-    const connection = new ConnectionState();
+    const connection = new ConnectionTracker();
     const transport = new NetworkTransport(
       {
         endpoints: parseEndpoints(endpoints),
@@ -258,7 +258,7 @@ export class Client extends KeyValueClient {
 }
 
 /** Turns the transport's notifications into the client's public state and events. */
-class ConnectionState {
+class ConnectionTracker {
   readonly events = new EventEmitter();
   state: ClientState = 'connecting';
   /** The cluster id. Empty until the first handshake. */

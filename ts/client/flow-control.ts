@@ -25,15 +25,17 @@ export class InflightLimiter {
    * With several groups, a group may send only while its own usage is below the remaining free capacity. It can
    * therefore take only about half of what the others leave, so a group that does not respond cannot block them.
    */
-  canSend(frames: number, bytes: number): boolean {
+  canSend(groupFrames: number, groupBytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
     const bytesLeft = INFLIGHT_BYTES_MAX - this.bytes;
-    return this.#hasSeveralGroups() ? frames < framesLeft && bytes < bytesLeft : framesLeft > 0 && bytesLeft > 0;
+    return this.#hasSeveralGroups()
+      ? groupFrames < framesLeft && groupBytes < bytesLeft
+      : framesLeft > 0 && bytesLeft > 0;
   }
 }
 
 /** Counts one group's frames and bytes in flight, and adds them to the totals of the shared `InflightLimiter`. */
-export class GroupQuota {
+export class GroupInflight {
   frames = 0;
   bytes = 0;
   readonly #limiter: InflightLimiter;

@@ -50,10 +50,10 @@ const RETRY_DELAY_MS = 50;
  */
 const LATE_GRANTS_MAX = 3;
 /** The longest timeout of one long-poll request. It bounds how long an abandoned request stays on the node. */
-const WAIT_MS_MAX = 20_000;
+const POLL_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the long-poll request that returns when the lock is available to this waiter. */
-const GRANT_WATCH = {
+const AVAILABILITY_POLL = {
   // Empty: report only new changes, without first listing the existing keys.
   nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.lockAvailable,
@@ -106,7 +106,7 @@ class LockRequest {
 
   async acquire(value: Uint8Array, deadline: number, shouldWait: boolean): Promise<Lock> {
     try {
-      return this.#createHandle(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
+      return this.#createLock(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
     } catch (error) {
       void this.#end(error);
       // This is `error`, unless an abort or a close has ended the request earlier.
@@ -136,7 +136,7 @@ class LockRequest {
       else if (result.logEnd !== undefined) {
         isTaken = true;
         if (!shouldWait) break;
-        await this.#waitForNotification(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
+        await this.#waitUntilAvailable(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
       } else if (result.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
         this.#extendValidity(sentAt);
         return result.number;
@@ -163,9 +163,9 @@ class LockRequest {
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `deadline` is
    * reached. The shard signals availability with a change whose key is this request's id.
    */
-  async #waitForNotification(position: ChangeLogPosition, deadline: number): Promise<void> {
+  async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
-    const request = { ...position, ...resolveRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
+    const request = { ...position, ...resolveRange({ gte: this.#id, lte: this.#id }), ...AVAILABILITY_POLL };
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
     const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());
@@ -174,7 +174,7 @@ class LockRequest {
         this.#deps,
         request,
         // The request outlives the timer above, so that the timer normally ends the wait.
-        Math.min(deadline + WAIT_MS_MAX / 5, clock.now() + WAIT_MS_MAX),
+        Math.min(deadline + POLL_MS_MAX / 5, clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
     } catch (error) {
@@ -235,7 +235,7 @@ class LockRequest {
     return new EraftError('ERAFT_LOCK_LOST', `lock ${formatKey(this.#name)} ${detail}. Stop the work that it protects`);
   }
 
-  #createHandle(token: number): Lock {
+  #createLock(token: number): Lock {
     const release = (): Promise<void> => this.#end(this.#lostError('was released'));
     const lost = (): AbortSignal => {
       // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.

@@ -7,7 +7,7 @@ import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from 
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
 /** Names that a caller may try in order to set a TTL. Where one is not a valid option, the error shows `TTL_HINT`. */
-const TTL_LOOKALIKES: ReadonlySet<string> = new Set(
+const TTL_OPTION_GUESSES: ReadonlySet<string> = new Set(
   'ttlMs ttlms ttlMS ttl TTL ttlSeconds ex EX px PX expire expires expiresIn expiry maxAge'.split(' '),
 );
 const TTL_HINT = 'to make a key expire, pass ttlMs (in milliseconds) to put, increment or compareAndSwap';
@@ -46,7 +46,7 @@ export function validateOptionNames(method: string, options: object | undefined,
   assertOptionsObject(options);
   for (const name in options) {
     if (allowed.includes(name)) continue;
-    const hint = TTL_LOOKALIKES.has(name) ? TTL_HINT : `valid options are ${allowed.join(', ')}`;
+    const hint = TTL_OPTION_GUESSES.has(name) ? TTL_HINT : `valid options are ${allowed.join(', ')}`;
     throw new TypeError(`${method} has no option ${JSON.stringify(name)}; ${hint}`);
   }
 }

@@ -170,10 +170,10 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#backoff.reset();
     for (const listener of this.#listeners) listener();
     for (const waiter of this.#waiters) {
-      if (this.isStale(waiter.callbacks.shard)) continue;
+      if (this.isStale(waiter.context.shard)) continue;
       this.#waiters.delete(waiter);
       // `settle` stops tracking the call, and returns false if it was already rejected.
-      if (this.#deps.pending.settle(waiter)) waiter.callbacks.resolve();
+      if (this.#deps.pending.settle(waiter)) waiter.context.resolve();
     }
   }
 
@@ -194,7 +194,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 }
 
-interface RefreshWaiterCallbacks {
+interface RefreshWaiterContext {
   readonly shard: Shard;
   resolve(): void;
   timeoutError(): EraftError;
@@ -203,20 +203,20 @@ interface RefreshWaiterCallbacks {
 
 /** A scan that hit a stale route and waits for a newer shard map. */
 class RefreshWaiter extends Call {
-  readonly callbacks: RefreshWaiterCallbacks;
+  readonly context: RefreshWaiterContext;
 
-  constructor(deadline: number, reject: (error: unknown) => void, callbacks: RefreshWaiterCallbacks) {
+  constructor(deadline: number, reject: (error: unknown) => void, context: RefreshWaiterContext) {
     super(deadline, reject);
-    this.callbacks = callbacks;
+    this.context = context;
   }
 
   /** Called when the wait times out or is cancelled. */
   withdraw(): undefined {
-    this.callbacks.unregister();
+    this.context.unregister();
   }
 
   timeoutError(): EraftError {
-    return this.callbacks.timeoutError();
+    return this.context.timeoutError();
   }
 }
 

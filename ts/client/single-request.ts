@@ -120,7 +120,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
 /** Sends unbatched requests, and resends the pending ones after a reconnect. */
 export class SingleRequests implements ChannelListener {
   readonly #deps: PipelineDeps;
-  readonly #pending = new Set<SingleRequest<unknown>>();
+  readonly #requests = new Set<SingleRequest<unknown>>();
 
   constructor(deps: PipelineDeps) {
     this.#deps = deps;
@@ -132,15 +132,15 @@ export class SingleRequests implements ChannelListener {
     const response = new Promise<T>((resolve, reject) => {
       if (options.signal?.aborted) throw abortError(options.signal, /* write outcome */ undefined);
       request = new SingleRequest(this.#deps, options, resolve, reject);
-      this.#pending.add(request as SingleRequest<unknown>);
+      this.#requests.add(request as SingleRequest<unknown>);
       this.#deps.pending.add(request, options.signal);
       request.send();
     });
-    return response.finally(() => this.#pending.delete(request as SingleRequest<unknown>));
+    return response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
   }
 
   onUp(): void {
-    for (const request of [...this.#pending]) request.resume();
+    for (const request of [...this.#requests]) request.resume();
   }
 
   /**
@@ -148,7 +148,7 @@ export class SingleRequests implements ChannelListener {
    * Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines.
    */
   onForeignCluster(reason: EraftError): void {
-    for (const request of this.#pending) {
+    for (const request of this.#requests) {
       if (request.options.kind === FRAME.watch) this.#deps.pending.reject(request, reason);
     }
   }

@@ -62,10 +62,10 @@ import type { WatchDeps } from './watch/change-log.js';
 import { createWatch } from './watch/watch.js';
 import {
   APPEND_DECODER,
-  BLIND_DECODER,
-  deleteRangeResultMapper,
+  createDeleteRangeDecoder,
   INCREMENT_DECODER,
   PREVIOUS_DECODER,
+  REVISION_ONLY_DECODER,
   type ResultDecoder,
   TOUCH_DECODER,
   TRANSACT_DECODER,
@@ -85,7 +85,7 @@ export interface TypedHandleDeps extends WatchDeps {
 }
 
 /** For calls whose result contains no entries, and therefore no keys. */
-const NO_KEYS: readonly unknown[] = [];
+const NO_RESULT_KEYS: readonly unknown[] = [];
 const NO_BYTES = new Uint8Array(0);
 const NO_FLAGS = 0;
 const NO_TTL = 0;
@@ -137,7 +137,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       // An empty read sends nothing, but is validated like any other.
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
-        this.#parseUnabortedSignal(options);
+        this.#getSignalOrThrowIfAborted(options);
         resolveReadMode(options);
         this.#deps.assertOpen();
         resolve([]);
@@ -168,7 +168,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       reject,
       resultKind,
       [key],
-      resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS,
+      resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_RESULT_KEYS,
       options,
     );
   }
@@ -183,9 +183,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: ReadOptions | undefined,
   ): void {
     validateOptionNames('a read', options, READ_OPTION_NAMES);
-    const signal = this.#parseUnabortedSignal(options);
+    const signal = this.#getSignalOrThrowIfAborted(options);
     const mode = resolveReadMode(options);
-    const deadline = this.#computeDeadline(options);
+    const deadline = this.#assertOpenAndGetDeadline(options);
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
@@ -232,7 +232,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve,
         reject,
         APPEND_DECODER,
-        NO_KEYS,
+        NO_RESULT_KEYS,
         [buildCommand(COMMAND.append, NO_FLAGS, key, suffix)],
         options,
       );
@@ -249,7 +249,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve,
         reject,
         INCREMENT_DECODER,
-        NO_KEYS,
+        NO_RESULT_KEYS,
         [incrementCommand(key, by, validateTtl(options))],
         options,
       );
@@ -265,7 +265,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve,
         reject,
         TOUCH_DECODER,
-        NO_KEYS,
+        NO_RESULT_KEYS,
         [buildCommand(COMMAND.touch, NO_FLAGS, key, NO_BYTES, ttlMs ?? NO_TTL)],
         options,
       );
@@ -289,7 +289,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         validateFlag(options.reverse, 'reverse'),
       );
       // No commands are passed, because `deletion` produces one for each shard of the range.
-      this.#write(resolve, reject, deleteRangeResultMapper(deletion), NO_KEYS, [], options);
+      this.#write(resolve, reject, createDeleteRangeDecoder(deletion), NO_RESULT_KEYS, [], options);
     });
   }
 
@@ -303,12 +303,12 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
       const put = buildCommand(COMMAND.put, NO_FLAGS, condition.key, value, validateTtl(options));
-      const keys = [this.#codec.fromCallerKey(condition.key)];
+      const resultKeys = [this.#codec.fromCallerKey(condition.key)];
       this.#write(
         resolve,
         reject,
         TRANSACT_DECODER,
-        keys,
+        resultKeys,
         [transactCommand(/* partCount */ 2), condition, put],
         options,
       );
@@ -327,14 +327,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const conditions = (options?.when ?? []).map(conditionCommand);
       const commands = [...conditions, ...operations.map(operationCommand)];
       if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
-      const keys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
+      const resultKeys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
       // The transaction header stores the count in 16 bits. Clamping is safe, because a larger transaction is rejected
       // for having too many commands.
       this.#write(
         resolve,
         reject,
         TRANSACT_DECODER,
-        keys,
+        resultKeys,
         [transactCommand(Math.min(commands.length, 0xffff)), ...commands],
         options,
       );
@@ -354,7 +354,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve,
         reject,
         INCREMENT_DECODER,
-        NO_KEYS,
+        NO_RESULT_KEYS,
         [buildCommand(COMMAND.journal, NO_FLAGS, key, value)],
         options,
       ),
@@ -375,7 +375,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     // The "blind" decoder is for writes whose result is only the revision.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
-    else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
+    else this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, [command], options);
   }
 
   /** Submits a write. `resultKeys` are the keys of the entries in its result, in the caller's encoding. */
@@ -383,23 +383,30 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     resolve: Resolve,
     reject: Reject,
     decoder: ResultDecoder,
-    keys: readonly unknown[],
+    resultKeys: readonly unknown[],
     commands: readonly Command[],
     options: CallOptions | undefined,
   ): void {
-    const signal = this.#parseUnabortedSignal(options);
-    const call = new WriteCall(this.#computeDeadline(options), resolve, reject, decoder, this.#codec, keys);
+    const signal = this.#getSignalOrThrowIfAborted(options);
+    const call = new WriteCall(
+      this.#assertOpenAndGetDeadline(options),
+      resolve,
+      reject,
+      decoder,
+      this.#codec,
+      resultKeys,
+    );
     this.#deps.writes.submit(call, commands, signal);
   }
 
-  #parseUnabortedSignal(options: CallOptions | undefined): AbortSignal | undefined {
+  #getSignalOrThrowIfAborted(options: CallOptions | undefined): AbortSignal | undefined {
     assertOptionsObject(options);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     return signal;
   }
 
-  #computeDeadline(options: CallOptions | undefined): number {
+  #assertOpenAndGetDeadline(options: CallOptions | undefined): number {
     this.#deps.assertOpen();
     return this.#deps.turn.now() + validateTimeout(options?.timeoutMs, this.#deps.timeoutMs);
   }
@@ -424,8 +431,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   async status(options?: CallOptions): Promise<ClusterStatus> {
     validateOptionNames('status', options, CALL_OPTION_NAMES);
-    const signal = this.#parseUnabortedSignal(options);
-    const deadline = this.#computeDeadline(options);
+    const signal = this.#getSignalOrThrowIfAborted(options);
+    const deadline = this.#assertOpenAndGetDeadline(options);
     const frame = new Uint8Array(FRAME_HEADER_BYTES);
     // The meta group stores the cluster's metadata. The request id and the timeout are filled in when the frame is
     // sent.

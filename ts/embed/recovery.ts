@@ -44,15 +44,15 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   let oldDataDir: string | null = null;
   try {
     // `recoveredGroups` returns the state that any open loads from disk. It is not specific to unsafe recovery.
-    const metaGroupRecovery = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
-    if (metaGroupRecovery === undefined) throw noDataError(dir);
-    const log = survivingLogOf(metaGroupRecovery, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
+    const metaGroupState = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
+    if (metaGroupState === undefined) throw noDataError(dir);
+    const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
     const survivingData = findSurvivingShards(storage);
     if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
     // The cluster's feature level is like etcd's cluster version. An empty string means that this build supports it.
     const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
     if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
-    const survivor = await inspectSurvivor(storage, metaGroupRecovery, log, survivingData, lastWritten);
+    const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
     if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
     if ((await confirm(survivor)) && !dryRun)
       oldDataDir = await createNewCluster(storage, dir, log, survivingData.pendingSnapshotIds);

@@ -23,25 +23,25 @@ export interface SurvivingLog {
  * without a stored configuration is taken to have `nodeId` as its only member.
  */
 export function survivingLogOf(
-  groupRecovery: GroupRecovery,
-  pendingSnapshot: Snapshot | null,
+  groupState: GroupRecovery,
+  latestSnapshot: Snapshot | null,
   nodeId: number,
 ): SurvivingLog {
-  const { lastIndex, confRecords } = groupRecovery;
+  const { lastIndex, confRecords } = groupState;
   // `termRuns` is a flat list of (first index, term) pairs, so its last element is the term of the last log entry.
-  const lastTerm = groupRecovery.termRuns.at(-1) ?? groupRecovery.compactedTerm;
+  const lastTerm = groupState.termRuns.at(-1) ?? groupState.compactedTerm;
   // Compare the terms first, and then the indexes.
   const isSnapshotNewer =
-    pendingSnapshot !== null && (pendingSnapshot.term - lastTerm || pendingSnapshot.index - lastIndex) > 0;
+    latestSnapshot !== null && (latestSnapshot.term - lastTerm || latestSnapshot.index - lastIndex) > 0;
   // `confRecords` are the configuration entries in the log, and `conf` is the configuration that precedes them.
-  const encodedConf = isSnapshotNewer ? pendingSnapshot.conf : (confRecords.at(-1)?.conf ?? groupRecovery.conf);
+  const encodedConf = isSnapshotNewer ? latestSnapshot.conf : (confRecords.at(-1)?.conf ?? groupState.conf);
   const conf =
     encodedConf === undefined || encodedConf.length === 0 ? initialConf([nodeId]) : decodeGroupConf(encodedConf);
   if (!isSnapshotNewer) return { lastTerm, lastIndex, pendingSnapshotId: '', conf };
   return {
-    lastTerm: pendingSnapshot.term,
-    lastIndex: pendingSnapshot.index,
-    pendingSnapshotId: pendingSnapshot.id,
+    lastTerm: latestSnapshot.term,
+    lastIndex: latestSnapshot.index,
+    pendingSnapshotId: latestSnapshot.id,
     conf,
   };
 }

@@ -73,16 +73,16 @@ export function findSurvivingShards(storage: Storage): SurvivingData {
 
 function listLocalShards(storage: Storage): LocalShard[] {
   const localShards: LocalShard[] = [];
-  for (const groupRecovery of storage.recoveredGroups()) {
-    const id = groupRecovery.group;
-    const pendingSnapshot = storage.snapshots.latest(id);
-    const log = survivingLogOf(groupRecovery, pendingSnapshot, storage.identity.nodeId);
+  for (const groupState of storage.recoveredGroups()) {
+    const id = groupState.group;
+    const latestSnapshot = storage.snapshots.latest(id);
+    const log = survivingLogOf(groupState, latestSnapshot, storage.identity.nodeId);
     // The store knows a group's key range only after it has applied some of the group's data. Until then, the meta
     // group is assumed to have its initial range, which is all keys.
     const appliedRange = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
     // A snapshot that awaits installation has the newer key range. The range's size, `bytes`, is not needed here.
     const keyRange =
-      log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : appliedRange;
+      log.pendingSnapshotId !== '' && latestSnapshot !== null ? { ...latestSnapshot, bytes: 0 } : appliedRange;
     // Skip a group that holds only cluster metadata.
     if (keyRange !== null && !keyRange.system) localShards.push({ id, keyRange, log });
   }

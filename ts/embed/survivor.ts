@@ -56,7 +56,7 @@ const PROBE_TIMEOUT_MS = 1_000;
 /** @param metaGroupState - The meta group's Raft state, as it was loaded when the directory was opened. */
 export async function inspectSurvivor(
   storage: Storage,
-  metaGroupRecovery: GroupRecovery,
+  metaGroupState: GroupRecovery,
   { lastTerm, lastIndex, conf }: SurvivingLog,
   { shards, problems: shardProblems }: SurvivingData,
   lastWritten: Date | null,
@@ -84,8 +84,8 @@ export async function inspectSurvivor(
   }
   problems.push(...shardProblems);
   problems.push(...checkQuorumIsLost(peers, role === 'voter'));
-  const committedIndex = Math.max(metaGroupRecovery.commit, metaGroupRecovery.appliedIndex);
-  const clusterId = stateMachine.clusterId(metaGroupRecovery.group);
+  const committedIndex = Math.max(metaGroupState.commit, metaGroupState.appliedIndex);
+  const clusterId = stateMachine.clusterId(metaGroupState.group);
   return { id, clusterId, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, peers, problems };
 }
 

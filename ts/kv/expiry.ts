@@ -44,11 +44,11 @@ export class KeyExpiry {
   #passCutoff: number | null = null;
   #timer: Timer | null = null;
   /** The applied index at which `#nextExpiryAt` was last read from the state machine. */
-  #checkedIndex = 0;
+  #nextExpiryReadAtIndex = 0;
   /**
    * The current pass continues once this index, which covers its last write, is applied. `NEVER` if it is not waiting.
    */
-  #awaitedIndex = NEVER;
+  #resumePassAtIndex = NEVER;
   /** No pass starts before this time. This field and the next two use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
@@ -67,10 +67,14 @@ export class KeyExpiry {
     // `target` is the highest index that may be applied. While `applied` is lower, the next expiry time can change at
     // any moment.
     const { applied, target } = applier;
-    if (applied >= this.#awaitedIndex) this.#scheduleNextBatch();
-    if (!isEstablishedLeader || this.#passCutoff !== null || (applied === this.#checkedIndex && applied === target))
+    if (applied >= this.#resumePassAtIndex) this.#scheduleNextBatch();
+    if (
+      !isEstablishedLeader ||
+      this.#passCutoff !== null ||
+      (applied === this.#nextExpiryReadAtIndex && applied === target)
+    )
       return;
-    this.#checkedIndex = applied;
+    this.#nextExpiryReadAtIndex = applied;
     this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(groupId);
     if (this.#nextExpiryAt !== NEVER) this.#schedule();
   }
@@ -143,7 +147,7 @@ export class KeyExpiry {
       // A leader frame is only a routing hint. The actual response follows.
       if (kind === FRAME.leader || replica.isStopped) return;
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
-      if (kind === FRAME.writeReply) this.#awaitedIndex = replica.applier.target;
+      if (kind === FRAME.writeReply) this.#resumePassAtIndex = replica.applier.target;
       else this.#endPass(RETRY_DELAY_MS);
       replica.applyNow();
       replica.schedule();
@@ -154,7 +158,7 @@ export class KeyExpiry {
 
   #scheduleNextBatch(): void {
     const { clock } = this.#context;
-    this.#awaitedIndex = NEVER;
+    this.#resumePassAtIndex = NEVER;
     // Pause for as long as the last write took, so that expiry leaves time for other work.
     this.#timer = clock.after(Math.min(clock.now() - this.#proposedAt, PASS_DELAY_MS), () => this.#deleteNextBatch());
   }

@@ -94,10 +94,10 @@ export class KvNode {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
     // Assigned below, once `multiRaft` exists.
-    let wake = (): void => undefined;
+    let onStorageProgress = (): void => undefined;
     const logger = options.logger ?? SILENT_LOGGER;
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
-    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
+    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => onStorageProgress()));
     try {
       const nodeId = storage.identity.nodeId;
       if (joined !== undefined) logger.info('joined the cluster', { node: nodeId });
@@ -125,7 +125,7 @@ export class KvNode {
         labels,
         build,
       });
-      wake = () => multiRaft.requestTurn();
+      onStorageProgress = () => multiRaft.requestTurn();
       const events = new EventEmitter<KvNodeEvents>();
       const counters = new Counters();
       const certificates = new Set(tls && [tls]);
@@ -222,7 +222,7 @@ export class KvNode {
   }
 
   metrics(): MetricsSnapshot {
-    const { entryCounts, replicas: groups } = this.#multiRaft;
+    const { entryCounts, replicas } = this.#multiRaft;
     const { raft, applier } = this.#multiRaft.metaReplica;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
@@ -239,7 +239,7 @@ export class KvNode {
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       // A replica that has applied nothing is still waiting for its initial data, and is not counted.
-      shardsLeaderless: groups.filter(
+      shardsLeaderless: replicas.filter(
         (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
       logBytes,
@@ -263,7 +263,7 @@ export class KvNode {
         // The metrics omit each peer's `queuedBytes`.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
-      snapshotInstalling: groups.some((replica) => replica.raft.installing) ? 1 : 0,
+      snapshotInstalling: replicas.some((replica) => replica.raft.installing) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),
     };
   }

@@ -14,7 +14,7 @@ const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 export class ResultDispatcher {
   readonly #stateMachine: StateMachine;
   readonly #writesOf: (group: number) => WritePipeline | undefined;
-  readonly #waiting = new Set<WritePipeline>();
+  readonly #pipelinesAwaitingResults = new Set<WritePipeline>();
   #buffer = new Uint8Array(INITIAL_BYTES);
 
   constructor(stateMachine: StateMachine, writesOf: (group: number) => WritePipeline | undefined) {
@@ -24,7 +24,7 @@ export class ResultDispatcher {
 
   /** Registers a group that has proposals waiting for results. */
   markWaiting(writes: WritePipeline): void {
-    this.#waiting.add(writes);
+    this.#pipelinesAwaitingResults.add(writes);
   }
 
   /**
@@ -34,7 +34,7 @@ export class ResultDispatcher {
    *   arrived since, so the queue is also checked whenever a proposal is waiting.
    */
   drain(availableBytes: number): void {
-    if (availableBytes === 0 && this.#waiting.size === 0) return;
+    if (availableBytes === 0 && this.#pipelinesAwaitingResults.size === 0) return;
     for (;;) {
       const written = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
       if (written === 0) break;
@@ -43,7 +43,8 @@ export class ResultDispatcher {
       else this.#dispatch(written);
     }
     if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BYTES);
-    for (const writes of this.#waiting) if (!writes.hasPendingProposals) this.#waiting.delete(writes);
+    for (const writes of this.#pipelinesAwaitingResults)
+      if (!writes.hasPendingProposals) this.#pipelinesAwaitingResults.delete(writes);
   }
 
   /**

@@ -325,7 +325,7 @@ export class Replica<Waiter> implements AppendSource {
   }
 
   /** True if the whole log is committed, durable and applied, no work is pending, and the disk is healthy. */
-  get isCaughtUp(): boolean {
+  get isSettled(): boolean {
     const { raft, applier, pendingWrites, proposals } = this;
     const { lastIndex, commit, durableIndex } = raft;
     const isDone = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
@@ -335,7 +335,7 @@ export class Replica<Waiter> implements AppendSource {
   /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
   get canQuiesce(): boolean {
     const { raft, splits, applier, isEstablishedLeader } = this;
-    if (!isEstablishedLeader || !this.isCaughtUp || raft.transferee !== 0 || !splits.isComplete(applier.applied))
+    if (!isEstablishedLeader || !this.isSettled || raft.transferee !== 0 || !splits.isComplete(applier.applied))
       return false;
     if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
     const { network } = this.#context;

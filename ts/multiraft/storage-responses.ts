@@ -1,10 +1,10 @@
 import type { Storage } from '../storage/index.js';
 import type { RequestTags } from './request-tags.js';
 
-const INITIAL_BYTES = 256 * 1024;
+const INITIAL_BUFFER_BYTES = 256 * 1024;
 /** A buffer that has grown beyond this size is released after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
-const PREFIX_BYTES = 16; // little-endian u32s: payload length, tag, status (zero on success), padding
+const HEADER_BYTES = 16; // little-endian u32s: payload length, tag, status (zero on success), padding
 
 /**
  * Collects responses from the storage engine's background threads. Each response carries the numeric tag of its
@@ -13,7 +13,7 @@ const PREFIX_BYTES = 16; // little-endian u32s: payload length, tag, status (zer
 export class StorageResponses {
   readonly #storage: Storage;
   readonly #tags: RequestTags;
-  #buffer = new Uint8Array(INITIAL_BYTES);
+  #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
 
   constructor(storage: Storage, tags: RequestTags) {
     this.#storage = storage;
@@ -31,7 +31,7 @@ export class StorageResponses {
       if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
       else this.#dispatch(written);
     }
-    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BYTES);
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
   }
 
   #dispatch(written: number): void {
@@ -42,7 +42,7 @@ export class StorageResponses {
       const length = view.getUint32(offset, true);
       const tag = view.getUint32(offset + 4, true);
       const status = view.getUint32(offset + 8, true);
-      const start = offset + PREFIX_BYTES;
+      const start = offset + HEADER_BYTES;
       this.#tags.release(tag)?.(status, buffer, start, start + length);
       // Payloads are padded to a multiple of 8 bytes.
       offset = start + Math.ceil(length / 8) * 8;

@@ -10,9 +10,9 @@ import type { TargetPlacement } from './target-placement.js';
 export interface BalancedResource {
   countOn(node: CandidateNode): number;
   /** Returns the shards whose unit may be moved off this node. */
-  candidatesOn(node: CandidateNode): MoveCandidates;
-  canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
-  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
+  movableOn(node: CandidateNode): MoveCandidates;
+  canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
+  move(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
   /**
    * Starts a breadth-first search for a chain of moves. Within one search, each destination node needs to be visited
    * only once.
@@ -25,11 +25,11 @@ export interface BalancedResource {
  * stopped.
  */
 export type MoveSearch = (from: CandidateNode, visit: MoveVisitor) => boolean;
-export type MoveVisitor = (target: TargetPlacement, to: CandidateNode) => boolean;
+export type MoveVisitor = (placement: TargetPlacement, to: CandidateNode) => boolean;
 
 /** One move in a chain of moves. */
 interface Hop {
-  readonly target: TargetPlacement;
+  readonly placement: TargetPlacement;
   readonly from: CandidateNode;
   readonly to: CandidateNode;
 }
@@ -134,9 +134,9 @@ function findReachable(
   const searchFrom = resource.startSearch();
   hops[start.index] = null;
   for (const from of reached) {
-    const found = searchFrom(from, (target, to) => {
+    const found = searchFrom(from, (placement, to) => {
       if (hops[to.index] !== undefined) return false;
-      hops[to.index] = { target, from, to };
+      hops[to.index] = { placement, from, to };
       reached.push(to);
       return resource.countOn(to) < level;
     });
@@ -156,11 +156,11 @@ function chainTo(last: CandidateNode, hops: HopsByNode): Hop[] {
 function moveAlongChain(initialChain: readonly Hop[], moveCount: number, resource: BalancedResource): number {
   let chain = initialChain;
   for (let moved = 1; ; moved++) {
-    for (const { target, from, to } of chain) resource.move(target, from, to);
+    for (const { placement, from, to } of chain) resource.move(placement, from, to);
     if (moved === moveCount) return moved;
     const next = chain.flatMap(({ from, to }) => {
-      const target = resource.candidatesOn(from).find((candidate) => resource.canMove(candidate, from, to));
-      return target === undefined ? [] : [{ target, from, to }];
+      const placement = resource.movableOn(from).find((movable) => resource.canMove(movable, from, to));
+      return placement === undefined ? [] : [{ placement, from, to }];
     });
     if (next.length < chain.length) return moved;
     chain = next;

@@ -71,7 +71,7 @@ export class PlacementController {
   readonly #moves: MoveScheduler;
   #pendingRequests: PendingRequest[] = [];
   #state: 'idle' | 'loading' | 'ready' = 'idle';
-  #busy = false;
+  #isReconciling = false;
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
   #reconciledVersion = -1;
@@ -172,14 +172,14 @@ export class PlacementController {
     }
     const { version } = this.#deps.shardMap;
     const isUrgent = this.hasPendingRequests && version !== this.#reconciledVersion;
-    if (this.#busy || (!isUrgent && now - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
+    if (this.#isReconciling || (!isUrgent && now - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
     this.#lastReconcileAt = now;
     this.#reconciledVersion = version;
-    this.#busy = true;
+    this.#isReconciling = true;
     this.#reconcile(now)
       .catch((error: unknown) => this.#deps.logger.warn('shard placement failed and will be retried', { error }))
       .finally(() => {
-        this.#busy = false;
+        this.#isReconciling = false;
         if (this.hasPendingRequests) this.#deps.scheduleTick();
       });
   }

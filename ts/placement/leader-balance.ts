@@ -9,16 +9,16 @@ import type { TargetPlacement } from './target-placement.js';
  */
 export class LeaderBalance implements BalancedResource {
   /** For each node, the shards that it is planned to lead. */
-  readonly #candidates = new MoveCandidatesByNode();
+  readonly #movable = new MoveCandidatesByNode();
 
-  constructor(targets: readonly TargetPlacement[]) {
+  constructor(placements: readonly TargetPlacement[]) {
     // The shards that are added last are moved first. Shards whose planned leader already differs from the actual one
     // are the cheapest to move, so they are added in the second pass.
     for (const leaderChanges of [false, true]) {
-      for (const target of targets) {
-        const { leader, shard } = target;
+      for (const placement of placements) {
+        const { leader, shard } = placement;
         if (leader !== null && (leader.id !== shard.leader) === leaderChanges)
-          this.#candidates.forNode(leader).add(target);
+          this.#movable.forNode(leader).add(placement);
       }
     }
   }
@@ -27,12 +27,12 @@ export class LeaderBalance implements BalancedResource {
     return node.leaderCount;
   }
 
-  candidatesOn(node: CandidateNode): MoveCandidates {
-    return this.#candidates.forNode(node);
+  movableOn(node: CandidateNode): MoveCandidates {
+    return this.#movable.forNode(node);
   }
 
-  canMove(target: TargetPlacement, _from: CandidateNode, to: CandidateNode): boolean {
-    return target.leaderCandidates.includes(to);
+  canMove(placement: TargetPlacement, _from: CandidateNode, to: CandidateNode): boolean {
+    return placement.eligibleLeaders.includes(to);
   }
 
   /**
@@ -41,15 +41,15 @@ export class LeaderBalance implements BalancedResource {
    */
   startSearch(): MoveSearch {
     return (from, visit) => {
-      for (const target of this.#candidates.forNode(from))
-        if (target.leaderCandidates.some((candidate) => visit(target, candidate))) return true;
+      for (const placement of this.#movable.forNode(from))
+        if (placement.eligibleLeaders.some((to) => visit(placement, to))) return true;
       return false;
     };
   }
 
-  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
-    target.setLeader(to);
-    this.#candidates.forNode(from).remove(target);
-    this.#candidates.forNode(to).add(target);
+  move(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
+    placement.setLeader(to);
+    this.#movable.forNode(from).remove(placement);
+    this.#movable.forNode(to).add(placement);
   }
 }

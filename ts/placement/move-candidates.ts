@@ -6,7 +6,7 @@ import type { TargetPlacement } from './target-placement.js';
  * represented by its `TargetPlacement`, its planned nodes and leader.
  */
 export class MoveCandidates implements Iterable<TargetPlacement> {
-  readonly #targets: TargetPlacement[] = [];
+  readonly #placements: TargetPlacement[] = [];
   #cursor = 0;
 
   /**
@@ -14,27 +14,27 @@ export class MoveCandidates implements Iterable<TargetPlacement> {
    * the planner has just tried without success therefore come last.
    */
   *[Symbol.iterator](): Generator<TargetPlacement> {
-    for (let remaining = this.#targets.length; remaining > 0; remaining--) {
-      this.#cursor = (this.#cursor === 0 ? this.#targets.length : this.#cursor) - 1;
-      const target = this.#targets[this.#cursor];
-      if (target !== undefined) yield target;
+    for (let remaining = this.#placements.length; remaining > 0; remaining--) {
+      this.#cursor = (this.#cursor === 0 ? this.#placements.length : this.#cursor) - 1;
+      const placement = this.#placements[this.#cursor];
+      if (placement !== undefined) yield placement;
     }
   }
 
-  find(predicate: (target: TargetPlacement) => boolean): TargetPlacement | undefined {
-    for (const target of this) if (predicate(target)) return target;
+  find(predicate: (placement: TargetPlacement) => boolean): TargetPlacement | undefined {
+    for (const placement of this) if (predicate(placement)) return placement;
     return undefined;
   }
 
-  add(target: TargetPlacement): void {
-    this.#targets.push(target);
+  add(placement: TargetPlacement): void {
+    this.#placements.push(placement);
   }
 
   /** Removes a shard. This takes constant time for the shard at which the last iteration stopped. */
-  remove(target: TargetPlacement): void {
-    const index = this.#targets[this.#cursor] === target ? this.#cursor : this.#targets.indexOf(target);
-    const last = this.#targets.pop();
-    if (last !== undefined && last !== target) this.#targets[index] = last;
+  remove(placement: TargetPlacement): void {
+    const index = this.#placements[this.#cursor] === placement ? this.#cursor : this.#placements.indexOf(placement);
+    const last = this.#placements.pop();
+    if (last !== undefined && last !== placement) this.#placements[index] = last;
   }
 }
 

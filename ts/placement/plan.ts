@@ -38,16 +38,16 @@ export function planPlacement(
   shards: readonly PlanShard[],
   replicationFactor: number,
 ): Plan {
-  const candidates = new CandidateNodes(nodes);
+  const usableNodes = new CandidateNodes(nodes);
   const targets = [...shards]
     .sort((a, b) => a.group - b.group)
-    .map((shard) => new TargetPlacement(shard, candidates, replicationFactor));
-  for (const target of targets) target.chooseNodes(candidates);
+    .map((shard) => new TargetPlacement(shard, usableNodes, replicationFactor));
+  for (const target of targets) target.chooseNodes(usableNodes);
   // The first pass allows only moves that copy no more data than is already planned.
-  balance(candidates, new ReplicaBalance(targets, candidates, /* noExtraCopies */ true));
-  balance(candidates, new ReplicaBalance(targets, candidates, /* noExtraCopies */ false));
+  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ true));
+  balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ false));
   for (const target of targets) target.chooseLeader();
-  balance(candidates, new LeaderBalance(targets));
+  balance(usableNodes, new LeaderBalance(targets));
   return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
 }
 

@@ -10,7 +10,7 @@ import type { TargetPlacement } from './target-placement.js';
  */
 export class ReplicaBalance implements BalancedResource {
   /** For each node, the shards whose planned replica may be moved off it. */
-  readonly #candidates = new MoveCandidatesByNode();
+  readonly #movable = new MoveCandidatesByNode();
   /** Healthy nodes only. */
   readonly #nodesByZone = new Map<number, CandidateNode[]>();
   readonly #noExtraCopies: boolean;
@@ -19,7 +19,7 @@ export class ReplicaBalance implements BalancedResource {
    * @param noExtraCopies - Allows only changes that copy no more data than is already planned: redirecting a planned
    *   new replica, or choosing a different existing replica to move.
    */
-  constructor(targets: readonly TargetPlacement[], { healthy }: CandidateNodes, noExtraCopies: boolean) {
+  constructor(placements: readonly TargetPlacement[], { healthy }: CandidateNodes, noExtraCopies: boolean) {
     this.#noExtraCopies = noExtraCopies;
     for (const node of healthy) {
       const zone = this.#nodesByZone.get(node.zone);
@@ -27,14 +27,16 @@ export class ReplicaBalance implements BalancedResource {
       else zone.push(node);
     }
     // `nodes` is the same array as `currentNodes` until the plan changes the shard.
-    const movable = noExtraCopies ? targets.filter((target) => target.nodes !== target.currentNodes) : targets;
+    const included = noExtraCopies
+      ? placements.filter((placement) => placement.nodes !== placement.currentNodes)
+      : placements;
     // The shards that are added last are moved first. Leader replicas are added in the first pass, because moving one
     // also requires a leadership transfer.
     for (const leaderPass of [true, false]) {
-      for (const target of movable) {
-        for (const node of target.nodes) {
-          const belongsToPass = (node.id === target.shard.leader) === leaderPass;
-          if (belongsToPass && !target.pinned.includes(node)) this.#candidates.forNode(node).add(target);
+      for (const placement of included) {
+        for (const node of placement.nodes) {
+          const belongsToPass = (node.id === placement.shard.leader) === leaderPass;
+          if (belongsToPass && !placement.requiredNodes.includes(node)) this.#movable.forNode(node).add(placement);
         }
       }
     }
@@ -44,20 +46,21 @@ export class ReplicaBalance implements BalancedResource {
     return node.replicaCount;
   }
 
-  candidatesOn(node: CandidateNode): MoveCandidates {
-    return this.#candidates.forNode(node);
+  movableOn(node: CandidateNode): MoveCandidates {
+    return this.#movable.forNode(node);
   }
 
-  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
-    target.replaceNode(from, to);
-    this.#candidates.forNode(from).remove(target);
-    this.#candidates.forNode(to).add(target);
+  move(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
+    placement.replaceNode(from, to);
+    this.#movable.forNode(from).remove(placement);
+    this.#movable.forNode(to).add(placement);
   }
 
-  canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
-    if (this.#noExtraCopies && target.currentNodes.includes(from) && !target.currentNodes.includes(to)) return false;
+  canMove(placement: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
+    if (this.#noExtraCopies && placement.currentNodes.includes(from) && !placement.currentNodes.includes(to))
+      return false;
     // The last argument excludes the moving replica itself from the penalty.
-    return colocationPenalty(to, target.nodes, from) <= colocationPenalty(from, target.nodes, from);
+    return colocationPenalty(to, placement.nodes, from) <= colocationPenalty(from, placement.nodes, from);
   }
 
   /**
@@ -67,12 +70,12 @@ export class ReplicaBalance implements BalancedResource {
   startSearch(): MoveSearch {
     const unvisited = [...this.#nodesByZone.values()];
     return (from, visit) => {
-      for (const target of this.#candidates.forNode(from)) {
+      for (const placement of this.#movable.forNode(from)) {
         if (unvisited.length === 0) return false;
         const found =
-          this.#noExtraCopies && target.currentNodes.includes(from)
-            ? target.currentNodes.some((to) => this.canMove(target, from, to) && visit(target, to))
-            : this.#visitZones(unvisited, target, from, visit);
+          this.#noExtraCopies && placement.currentNodes.includes(from)
+            ? placement.currentNodes.some((to) => this.canMove(placement, from, to) && visit(placement, to))
+            : this.#visitZones(unvisited, placement, from, visit);
         if (found) return true;
       }
       return false;
@@ -83,16 +86,21 @@ export class ReplicaBalance implements BalancedResource {
    * Visits the nodes in `unvisited` (one list per zone) that can receive this replica, and removes them from the list.
    * Returns true as soon as `visit` does.
    */
-  #visitZones(unvisited: CandidateNode[][], target: TargetPlacement, from: CandidateNode, visit: MoveVisitor): boolean {
-    const currentPenalty = colocationPenalty(from, target.nodes, from);
+  #visitZones(
+    unvisited: CandidateNode[][],
+    placement: TargetPlacement,
+    from: CandidateNode,
+    visit: MoveVisitor,
+  ): boolean {
+    const currentPenalty = colocationPenalty(from, placement.nodes, from);
     for (let i = unvisited.length - 1; i >= 0; i--) {
       const zoneNodes = unvisited[i] ?? [];
       // Each replica in a zone adds at least 1 to the penalty of all its nodes, so the whole zone can be skipped.
-      if (countInZone(zoneNodes[0]?.zone, target.nodes, from) > currentPenalty) continue;
+      if (countInZone(zoneNodes[0]?.zone, placement.nodes, from) > currentPenalty) continue;
       const ineligible: CandidateNode[] = [];
       for (const to of zoneNodes) {
-        if (!this.canMove(target, from, to)) ineligible.push(to);
-        else if (visit(target, to)) return true;
+        if (!this.canMove(placement, from, to)) ineligible.push(to);
+        else if (visit(placement, to)) return true;
       }
       if (ineligible.length > 0) unvisited[i] = ineligible;
       else unvisited.splice(i, 1);

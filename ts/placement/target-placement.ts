@@ -21,29 +21,29 @@ export class TargetPlacement {
   /**
    * The nodes that must have a replica: the usable nodes to which the shard is pinned, or else its preferred leader.
    */
-  readonly pinned: readonly CandidateNode[];
+  readonly requiredNodes: readonly CandidateNode[];
   /** The target number of replicas. */
   readonly replicaCount: number;
   #nodes: readonly CandidateNode[];
   #leader: CandidateNode | null = null;
-  #leaderCandidates = NO_NODES;
+  #eligibleLeaders = NO_NODES;
 
-  constructor(shard: PlanShard, candidates: CandidateNodes, replicationFactor: number) {
+  constructor(shard: PlanShard, usableNodes: CandidateNodes, replicationFactor: number) {
     this.shard = shard;
-    this.currentNodes = candidates.find(shard.nodes);
+    this.currentNodes = usableNodes.find(shard.nodes);
     const requested =
       shard.pinned === null
         ? this.currentNodes.filter(({ id }) => id === shard.preferredLeader)
-        : candidates.find(shard.pinned);
-    this.pinned = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
-    const isFullyPinned = this.pinned.length > 0 && this.pinned.length === new Set(shard.pinned).size;
-    const availableCount = candidates.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
+        : usableNodes.find(shard.pinned);
+    this.requiredNodes = requested.filter((node) => node.isHealthy || this.currentNodes.includes(node));
+    const isFullyPinned = this.requiredNodes.length > 0 && this.requiredNodes.length === new Set(shard.pinned).size;
+    const availableCount = usableNodes.healthy.length + this.currentNodes.filter((node) => !node.isHealthy).length;
     // A pin determines the number of replicas, unless one of its nodes is unusable. Then the replication factor
     // applies.
     this.replicaCount = isFullyPinned
-      ? this.pinned.length
-      : Math.min(availableCount, Math.max(replicationFactor, this.pinned.length, 1));
-    const added = this.pinned.filter((node) => !this.currentNodes.includes(node));
+      ? this.requiredNodes.length
+      : Math.min(availableCount, Math.max(replicationFactor, this.requiredNodes.length, 1));
+    const added = this.requiredNodes.filter((node) => !this.currentNodes.includes(node));
     this.#nodes = added.length === 0 ? this.currentNodes : [...this.currentNodes, ...added];
     for (const node of this.#nodes) node.replicaCount += 1;
   }
@@ -62,26 +62,26 @@ export class TargetPlacement {
   }
 
   /** The nodes that may become leader: they have a replica now, keep it, and are able to lead. */
-  get leaderCandidates(): readonly CandidateNode[] {
-    return this.#leaderCandidates;
+  get eligibleLeaders(): readonly CandidateNode[] {
+    return this.#eligibleLeaders;
   }
 
   /** Chooses `replicaCount` nodes that are spread as widely as possible, with as few new nodes as possible. */
-  chooseNodes(candidates: CandidateNodes): void {
+  chooseNodes(usableNodes: CandidateNodes): void {
     while (this.#nodes.length > this.replicaCount) this.replaceNode(this.#removalCandidates()[0], undefined);
-    while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, candidates.bestAddition(this.#nodes));
-    while (totalColocationPenalty(this.#nodes) > candidates.minColocationPenalty(this.replicaCount)) {
-      if (!this.#improveSpread(candidates)) return;
+    while (this.#nodes.length < this.replicaCount) this.replaceNode(undefined, usableNodes.bestAddition(this.#nodes));
+    while (totalColocationPenalty(this.#nodes) > usableNodes.minColocationPenalty(this.replicaCount)) {
+      if (!this.#improveSpread(usableNodes)) return;
     }
   }
 
   /** Replaces the node whose replacement lowers the colocation penalty most. Returns false if none lowers it. */
-  #improveSpread(candidates: CandidateNodes): boolean {
+  #improveSpread(usableNodes: CandidateNodes): boolean {
     let bestGain = 0;
     let best: readonly [from: CandidateNode, to: CandidateNode] | null = null;
     for (const from of this.#removalCandidates()) {
       const others = this.#nodes.filter((node) => node !== from);
-      const to = candidates.bestAddition(others);
+      const to = usableNodes.bestAddition(others);
       const gain = to === undefined ? 0 : colocationPenalty(from, others) - colocationPenalty(to, others);
       if (to === undefined || gain <= bestGain) continue;
       bestGain = gain;
@@ -108,7 +108,7 @@ export class TargetPlacement {
     const nodes = this.#nodes;
     const leaderRank = (node: CandidateNode): number => Number(node.id === this.shard.leader);
     return nodes
-      .filter((node) => !this.pinned.includes(node))
+      .filter((node) => !this.requiredNodes.includes(node))
       .sort(
         (a, b) =>
           // The last argument excludes the node itself from its penalty.
@@ -129,13 +129,12 @@ export class TargetPlacement {
       this.#nodes === this.currentNodes
         ? this.currentNodes
         : this.currentNodes.filter((node) => this.#nodes.includes(node));
-    this.#leaderCandidates = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
-    const preferred = this.#leaderCandidates.find((candidate) => candidate.id === this.shard.preferredLeader);
-    if (preferred !== undefined) this.#leaderCandidates = [preferred];
+    this.#eligibleLeaders = kept.every((node) => node.canLead) ? kept : kept.filter((node) => node.canLead);
+    const preferred = this.#eligibleLeaders.find((candidate) => candidate.id === this.shard.preferredLeader);
+    if (preferred !== undefined) this.#eligibleLeaders = [preferred];
     let chosen = preferred ?? kept.find((node) => node.id === this.shard.leader);
     if (chosen === undefined) {
-      const eligible =
-        this.#leaderCandidates.length > 0 ? this.#leaderCandidates : kept.filter((node) => node.isHealthy);
+      const eligible = this.#eligibleLeaders.length > 0 ? this.#eligibleLeaders : kept.filter((node) => node.isHealthy);
       for (const candidate of eligible)
         if (chosen === undefined || candidate.leaderCount < chosen.leaderCount) chosen = candidate;
     }
@@ -163,6 +162,6 @@ export class TargetPlacement {
   get movePriority(): 0 | 1 | 2 {
     if (this.currentNodes.length < Math.max(this.replicaCount, new Set(this.shard.nodes).size)) return 0;
     const improvesSpread = totalColocationPenalty(this.currentNodes) > totalColocationPenalty(this.#nodes);
-    return improvesSpread || !this.pinned.every((node) => this.currentNodes.includes(node)) ? 1 : 2;
+    return improvesSpread || !this.requiredNodes.every((node) => this.currentNodes.includes(node)) ? 1 : 2;
   }
 }

@@ -108,13 +108,13 @@ export class CommandBuffer {
    * @param subcommandCount - The number of sub-commands that will follow.
    * @param number - The command's numeric argument. A safe integer, encoded as two's complement.
    */
-  add(kind: number, flags: number, parts: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
+  add(kind: number, flags: number, subcommandCount: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
     const keyBytes = this.#data.append(key);
     const valueBytes = this.#data.append(value);
     const offset = this.#headerWords.length;
     const words = this.#headerWords.reserve(HEADER_WORDS);
     const high = number === 0 ? 0 : Math.floor(number / TWO_POW_32);
-    words[offset] = kind | (flags << 8) | (parts << 16);
+    words[offset] = kind | (flags << 8) | (subcommandCount << 16);
     words[offset + 1] = keyBytes;
     words[offset + 2] = valueBytes;
     words[offset + 3] = 0;

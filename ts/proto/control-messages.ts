@@ -123,17 +123,17 @@ export function encodeControlMessages(messages: readonly ControlMessage[]): read
 }
 
 function buildFrame(serialized: readonly string[]): Uint8Array {
-  const head = Buffer.from(`[${serialized.join()}]`);
-  const frame = new Uint8Array(PEER_PREFIX_BYTES + head.length);
-  frame.set(head, PEER_PREFIX_BYTES);
+  const json = Buffer.from(`[${serialized.join()}]`);
+  const frame = new Uint8Array(PEER_PREFIX_BYTES + json.length);
+  frame.set(json, PEER_PREFIX_BYTES);
   return sealPeerFrame(frame, PEER_FRAME.controlMessages, /* tailBytes */ 0);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeControlMessages(head: Uint8Array): readonly ControlMessage[] {
+export function decodeControlMessages(json: Uint8Array): readonly ControlMessage[] {
   let messages: unknown;
   try {
-    messages = JSON.parse(Buffer.from(head.buffer, head.byteOffset, head.length).toString());
+    messages = JSON.parse(Buffer.from(json.buffer, json.byteOffset, json.length).toString());
   } catch {
     throw malformed('the control messages are not valid JSON');
   }

@@ -138,13 +138,13 @@ export class LeaderState {
    * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
    */
   transferLeadership(
-    minHealth: Health,
+    worstHealth: Health,
     leaderHealth: Health,
     ignoreBackoff = false,
     requiredId: ReplicaId = 0,
   ): boolean {
     if (this.#transfer.transferee !== 0) return true;
-    const to = this.chooseTransferee(minHealth, ignoreBackoff, requiredId);
+    const to = this.chooseTransferee(worstHealth, ignoreBackoff, requiredId);
     if (to === 0) return false;
     this.#transfer.begin(to, leaderHealth === 'stalled');
     this.#mayHaveMessages = true;
@@ -152,7 +152,7 @@ export class LeaderState {
   }
 
   /** Returns the follower that `transferLeadership` would choose, or zero if there is none. */
-  chooseTransferee(minHealth: Health, ignoreBackoff: boolean, requiredId: ReplicaId): ReplicaId {
+  chooseTransferee(worstHealth: Health, ignoreBackoff: boolean, requiredId: ReplicaId): ReplicaId {
     if (!ignoreBackoff && !this.#transfer.backoffElapsed) return 0;
     const { voters } = this.#log.confs.current;
     const isEligible = (follower: Progress) =>
@@ -161,7 +161,7 @@ export class LeaderState {
       follower.state === 'replicate' &&
       follower.reachable &&
       !this.#catchUpLimiter.isLagging(follower, follower.match);
-    return this.#transfer.choose(this.#followers, minHealth, isEligible);
+    return this.#transfer.choose(this.#followers, worstHealth, isEligible);
   }
 
   /**

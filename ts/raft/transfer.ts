@@ -94,10 +94,10 @@ export class LeadershipTransfer {
    *
    * @param worstHealth - The worst health that the transferee may have. `HEALTH` lists the values from best to worst.
    */
-  choose(followers: Iterable<Progress>, minHealth: Health, isEligible: (follower: Progress) => boolean): ReplicaId {
+  choose(followers: Iterable<Progress>, worstHealth: Health, isEligible: (follower: Progress) => boolean): ReplicaId {
     let best: Progress | null = null;
     for (const follower of followers) {
-      if (HEALTH.indexOf(follower.health) > HEALTH.indexOf(minHealth) || !isEligible(follower)) continue;
+      if (HEALTH.indexOf(follower.health) > HEALTH.indexOf(worstHealth) || !isEligible(follower)) continue;
       if (best === null || this.#isBetter(follower, best)) best = follower;
     }
     return best?.id ?? 0;

@@ -98,24 +98,24 @@ export class Metrics {
   /**
    * The node's counters at the latest scrape. The callbacks receive them as `snapshot`, which is not a Raft snapshot.
    */
-  #snapshot: MetricsSnapshot;
+  #nodeMetrics: MetricsSnapshot;
 
   constructor(sources: MetricsSources) {
     this.#sources = sources;
-    this.#snapshot = sources.node.metrics();
+    this.#nodeMetrics = sources.node.metrics();
     this.#registry.setDefaultLabels({ node: String(sources.node.service.nodeId) });
     this.#registerRaft();
     this.#registerRequests();
     this.#registerStorage();
     this.#registerServer();
     this.#registerProcess();
-    if (this.#snapshot.tls !== undefined) this.#registerTls();
+    if (this.#nodeMetrics.tls !== undefined) this.#registerTls();
     if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
 
   /** Renders all metrics from one reading of the node's counters. */
   async read(): Promise<{ type: string; text: string }> {
-    this.#snapshot = this.#sources.node.metrics();
+    this.#nodeMetrics = this.#sources.node.metrics();
     return { type: this.#registry.contentType, text: await this.#registry.metrics() };
   }
 
@@ -140,7 +140,7 @@ export class Metrics {
    */
   #registerRaft(): void {
     const roleSamples = (): Sample[] =>
-      ROLES.map((name) => ({ value: this.#snapshot.role === name ? 1 : 0, labels: { role: name } }));
+      ROLES.map((name) => ({ value: this.#nodeMetrics.role === name ? 1 : 0, labels: { role: name } }));
     this.#add('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', roleSamples);
     this.#gauge('eraft_term', 'Raft term', (snapshot) => snapshot.term);
     this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (snapshot) => snapshot.leader);
@@ -170,7 +170,7 @@ export class Metrics {
       (snapshot) => snapshot.leaderChanges,
     );
     const perPeer = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
-      this.#snapshot.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
+      this.#nodeMetrics.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
     this.#add(
       'eraft_peer_connected',
       '1 while the peer is connected',
@@ -406,7 +406,7 @@ export class Metrics {
   }
 
   #rejectionSamples(): Sample[] {
-    const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#snapshot.rejected }));
+    const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#nodeMetrics.rejected }));
     for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
     // The HTTP API counts only its responses with status 429.
     const { rejected } = this.#sources.http;
@@ -417,17 +417,17 @@ export class Metrics {
   /** Registers a gauge, which has no sample while `read` returns undefined. */
   #gauge(name: string, help: string, read: (snapshot: MetricsSnapshot) => number | undefined): void {
     this.#add(name, help, 'gauge', () => {
-      const value = read(this.#snapshot);
+      const value = read(this.#nodeMetrics);
       return value === undefined ? [] : [{ value, labels: {} }];
     });
   }
 
   #counter(name: string, help: string, read: (snapshot: MetricsSnapshot) => number): void {
-    this.#add(name, help, 'counter', () => [{ value: read(this.#snapshot), labels: {} }]);
+    this.#add(name, help, 'counter', () => [{ value: read(this.#nodeMetrics), labels: {} }]);
   }
 
   #histogram(name: string, help: string, read: (snapshot: MetricsSnapshot) => Buckets | undefined): void {
-    this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#snapshot)));
+    this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#nodeMetrics)));
   }
 
   #add(name: string, help: string, type: MetricType, read: () => readonly Sample[]): void {

@@ -157,8 +157,8 @@ export class Oracle {
   }
 
   /** Fails the run because the application's method `methodName` threw. */
-  failWithException(check: SimulationCheck, call: string, cause: unknown): never {
-    this.#world.fail(check, `${call} threw: ${errorMessage(cause)}`, cause);
+  failWithException(check: SimulationCheck, methodName: string, cause: unknown): never {
+    this.#world.fail(check, `${methodName} threw: ${errorMessage(cause)}`, cause);
   }
 
   async #compare(tracked: TrackedMachine, reference: TrackedMachine): Promise<void> {

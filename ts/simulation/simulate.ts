@@ -78,7 +78,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     await world.run(scenario());
   } finally {
     // `destroy` queues tasks that need real time, and `runUntilIdle` runs them.
-    await Promise.all([...[...nodes].map((node) => node.destroy()), world.settle()]);
+    await Promise.all([...[...nodes].map((node) => node.destroy()), world.runUntilIdle()]);
   }
   return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...world.counts, faults: nemesis.counts };
 }

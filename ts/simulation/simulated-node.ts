@@ -13,12 +13,12 @@ import { ProcessClock } from './virtual-clock.js';
 import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
 import type { World } from './world.js';
 
-const CHUNK_BYTES = 2 * KiB;
+const SNAPSHOT_CHUNK_BYTES = 2 * KiB;
 /**
  * The limit on pending write requests (frames). The leader packs them into one log entry, so this bounds an entry's
  * size.
  */
-const FRAMES_PER_ENTRY = 8;
+const PENDING_WRITES_MAX = 8;
 export const TIMEOUT_MS = 1_000;
 
 /** The options with which a node forms or joins its cluster. */
@@ -78,7 +78,7 @@ export class SimulatedNode {
     const runtime = new StateMachineRuntime(node, {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
       ...{ stateMachine, clock, keepAliveClock: clock, random },
-      ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
+      ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
@@ -93,7 +93,7 @@ export class SimulatedNode {
   resume(): void {
     this.process?.clock.resume();
     // No connections are made to a paused process, so make them now. The network has a handler once it has started.
-    if (this.process !== null && this.#network?.handler != null) this.#world.hub.join(this.#network);
+    if (this.process !== null && this.#network?.handler != null) this.#world.hub.attach(this.#network);
   }
 
   /** Simulates a power failure. Writes that were not synced are lost or torn. */
@@ -134,7 +134,7 @@ export class SimulatedNode {
       onProgress: () => clock.poll(options.onProgress),
     });
     // Any callback of the process may submit storage work.
-    clock.onRun = () => driver.runPendingSteps();
+    clock.beforeCallback = () => driver.runPendingSteps();
     return storage;
   }
 
@@ -151,8 +151,9 @@ export class SimulatedNode {
  * A WAL segment (one file of the log) is large enough for two log entries of maximum size.
  */
 function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
-  const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES + KiB;
-  const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_PER_ENTRY * frameBytes)));
+  const writeRequestBytes =
+    COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * SNAPSHOT_CHUNK_BYTES + KiB;
+  const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * PENDING_WRITES_MAX * writeRequestBytes)));
   return {
     dir: '/replica',
     kind: 'stateMachine',
@@ -161,6 +162,6 @@ function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
     storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
     // One byte: no log is kept for lagging followers, so that they need snapshots.
-    limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_PER_ENTRY },
+    limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: PENDING_WRITES_MAX },
   };
 }

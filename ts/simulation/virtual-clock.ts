@@ -101,7 +101,7 @@ type Phase = (typeof PHASES)[number];
  */
 export class ProcessClock implements Clock {
   /** Called before every callback of this process. */
-  onRun: (() => void) | null = null;
+  beforeCallback: (() => void) | null = null;
   readonly #time: VirtualTime;
   readonly #rate: number;
   #offsetMs = 0;
@@ -183,7 +183,7 @@ export class ProcessClock implements Clock {
       this.#deferred[phase].push(run);
       return;
     }
-    this.onRun?.();
+    this.beforeCallback?.();
     run();
   }
 }

@@ -79,7 +79,7 @@ export class World {
       }),
     );
     for (;;) {
-      await this.settle();
+      await this.runUntilIdle();
       if (this.#failure !== null) throw this.#failure.error;
       if (isFinished) return;
       this.time.step();
@@ -87,7 +87,7 @@ export class World {
   }
 
   /** Resolves when no further work can run without advancing virtual time. */
-  async settle(): Promise<void> {
+  async runUntilIdle(): Promise<void> {
     do {
       await this.#realTimeTasks.shift()?.();
       await new Promise((resolve) => setImmediate(resolve));

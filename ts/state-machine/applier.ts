@@ -2,7 +2,7 @@ import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type Batch, decodeBatch } from './batch.js';
-import { type JournalPosition, type JournalStore, NO_SNAPSHOT, type SnapshotHead } from './journal-store.js';
+import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { unpackPieces } from './snapshot-framing.js';
 import { applyChecked, errorMessage, type StateMachine, snapshotChecked } from './state-machine.js';
 
@@ -39,7 +39,7 @@ export class Applier {
   readonly #clock: Clock;
   readonly #listener: ApplierListener;
   /** The position of the last applied batch, and the total size of the batches up to it. */
-  #applied: JournalPosition = { position: 0, journalBytes: 0 };
+  #applied: JournalPoint = { position: 0, journalBytes: 0 };
   #isStateValid = false;
   #isStopped = false;
   #isRunning = false;
@@ -55,7 +55,7 @@ export class Applier {
     this.#listener = listener;
   }
 
-  get applied(): JournalPosition {
+  get applied(): JournalPoint {
     return this.#applied;
   }
 
@@ -135,9 +135,9 @@ export class Applier {
   async #restore(): Promise<void> {
     await this.#activeSnapshot;
     // A 'stale' read uses this node's copy, and so needs no quorum.
-    const head = await this.#journalStore.readHead('stale');
-    if (head.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(head);
-    this.#applied = { position: head.position, journalBytes: head.journalBytes };
+    const snapshot = await this.#journalStore.readCurrentSnapshot('stale');
+    if (snapshot.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(snapshot);
+    this.#applied = { position: snapshot.position, journalBytes: snapshot.journalBytes };
     this.#isStateValid = true;
     this.#listener.onProgress();
   }
@@ -146,28 +146,28 @@ export class Applier {
    * Restores the state machine from a snapshot. An error in reading the chunks takes precedence over the outcome of
    * `restore`, even if `restore` catches it, because the state machine did not cause it.
    */
-  async #loadSnapshot(head: SnapshotHead): Promise<void> {
-    let failure: unknown;
+  async #loadSnapshot(snapshot: JournalSnapshot): Promise<void> {
+    let firstError: unknown;
     const pieces = unpackPieces(
       (async function* (chunks) {
         try {
           yield* chunks;
         } catch (error) {
-          failure = error;
+          firstError = error;
           throw error;
         }
-      })(this.#journalStore.chunks(head)),
-      head.bytes,
+      })(this.#journalStore.chunks(snapshot)),
+      snapshot.bytes,
     );
     try {
       await this.#machine.restore(pieces);
       if ((await pieces.next()).done !== true)
         throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {
-      failure ??= cannotApplyError('restore its snapshot', cause);
+      firstError ??= cannotApplyError('restore its snapshot', cause);
     }
     await pieces.return(undefined);
-    if (failure !== undefined) throw failure;
+    if (firstError !== undefined) throw firstError;
   }
 
   #fail(error: unknown): void {

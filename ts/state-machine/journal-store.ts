@@ -15,7 +15,7 @@ import type { CallOptions, Operation } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 
 /** A point in the journal. */
-export interface JournalPosition {
+export interface JournalPoint {
   /** The position of the last batch up to this point. Positions count from 1. */
   readonly position: number;
   /** The total size of all batches up to this point. */
@@ -23,13 +23,13 @@ export interface JournalPosition {
 }
 
 /** The metadata of a complete snapshot, including the point in the journal at which it was taken. */
-export interface SnapshotHead extends JournalPosition {
+export interface JournalSnapshot extends JournalPoint {
   readonly id: number;
   readonly bytes: number;
 }
 
 /** Stands in for a snapshot before the first one is taken. Real snapshots never have id 0. */
-export const NO_SNAPSHOT: SnapshotHead = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
+export const NO_SNAPSHOT: JournalSnapshot = { id: 0, position: 0, journalBytes: 0, bytes: 0 };
 
 /** Options for internal calls, which must not depend on the application's timeout setting. */
 const INTERNAL_CALL = { timeoutMs: 10_000 } as const;
@@ -59,9 +59,9 @@ export class JournalStore extends KeyValueClient {
       yield page.map(({ key, value }) => ({ position: Number(Buffer.from(key).readBigUInt64BE(1)), batch: value }));
   }
 
-  async readHead(consistency: 'linearizable' | 'stale'): Promise<SnapshotHead> {
+  async readCurrentSnapshot(consistency: 'linearizable' | 'stale'): Promise<JournalSnapshot> {
     const text = await this.#textValues.get('h', { ...INTERNAL_CALL, consistency });
-    return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as SnapshotHead);
+    return text === undefined ? NO_SNAPSHOT : (JSON.parse(text) as JournalSnapshot);
   }
 
   /**
@@ -69,17 +69,17 @@ export class JournalStore extends KeyValueClient {
    *
    * @throws ERAFT_SNAPSHOT_LOST if a newer snapshot has replaced it.
    */
-  async *chunks({ id, bytes }: SnapshotHead): AsyncGenerator<Uint8Array> {
-    let [count, bytesRead] = [0, 0];
+  async *chunks({ id, bytes }: JournalSnapshot): AsyncGenerator<Uint8Array> {
+    let [nextChunk, bytesRead] = [0, 0];
     // A scan reads from a pinned RocksDB view (`snapshot: true`), which expires with ERAFT_SNAPSHOT_LOST if the
     // consumer is slow. Chunks are immutable, so resume with a new scan for as long as each scan makes progress.
-    for (let first = -1; first < count && bytesRead < bytes; ) {
-      first = count;
+    for (let scanStart = -1; scanStart < nextChunk && bytesRead < bytes; ) {
+      scanStart = nextChunk;
       try {
-        const range = { gte: encodeKey('c', id, first), lt: encodeKey('c', id + 1) };
+        const range = { gte: encodeKey('c', id, scanStart), lt: encodeKey('c', id + 1) };
         for await (const { key, value } of this.scan({ ...range, snapshot: true, ...LOCAL_READ })) {
-          if (!encodeKey('c', id, count).equals(key)) break;
-          [count, bytesRead] = [count + 1, bytesRead + value.length];
+          if (!encodeKey('c', id, nextChunk).equals(key)) break;
+          [nextChunk, bytesRead] = [nextChunk + 1, bytesRead + value.length];
           yield value;
         }
       } catch (error) {
@@ -101,8 +101,8 @@ export class JournalStore extends KeyValueClient {
     return this.#writeIfCurrentSnapshot(id, { put: encodeKey('c', id, chunkIndex), value: chunk });
   }
 
-  putHead(head: SnapshotHead): Promise<void> {
-    return this.#writeIfCurrentSnapshot(head.id, { put: 'h', value: JSON.stringify(head) });
+  setCurrentSnapshot(snapshot: JournalSnapshot): Promise<void> {
+    return this.#writeIfCurrentSnapshot(snapshot.id, { put: 'h', value: JSON.stringify(snapshot) });
   }
 
   /** Deletes the chunks of the snapshots whose ids are in [first, end). */
@@ -110,7 +110,7 @@ export class JournalStore extends KeyValueClient {
     return this.#deleteInSteps(encodeKey('c', first), encodeKey('c', end), chunkBytes);
   }
 
-  dropBatchesUpTo({ position, journalBytes }: JournalPosition): Promise<void> {
+  dropBatchesUpTo({ position, journalBytes }: JournalPoint): Promise<void> {
     // The last argument estimates the average size of a batch.
     return this.#deleteInSteps(encodeKey('j', 0), encodeKey('j', position + 1), journalBytes / (position + 1));
   }
@@ -121,8 +121,8 @@ export class JournalStore extends KeyValueClient {
       throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot was aborted because another node started a newer one');
   }
 
-  async #deleteInSteps(gte: Uint8Array, lt: Uint8Array, rowBytes: number): Promise<void> {
-    const limit = Math.min(DELETE_KEYS_MAX, Math.ceil(DELETE_BYTES / rowBytes));
+  async #deleteInSteps(gte: Uint8Array, lt: Uint8Array, bytesPerKey: number): Promise<void> {
+    const limit = Math.min(DELETE_KEYS_MAX, Math.ceil(DELETE_BYTES / bytesPerKey));
     for (let count = limit; count === limit; )
       ({ count } = await this.deleteRange({ gte, lt, limit, ...INTERNAL_CALL }));
   }

@@ -5,7 +5,7 @@ import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Applier } from './applier.js';
-import { type JournalStore, NO_SNAPSHOT, type SnapshotHead } from './journal-store.js';
+import { type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { packChunks } from './snapshot-framing.js';
 
 /** The limit on concurrent chunk writes. Proposals share their queue, so this bounds how long a proposal waits. */
@@ -45,7 +45,7 @@ export class Snapshotter {
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
    */
-  #head: SnapshotHead = NO_SNAPSHOT;
+  #currentSnapshot: JournalSnapshot = NO_SNAPSHOT;
   #inProgress: Promise<void> | null = null;
   #retryAt = Number.NEGATIVE_INFINITY;
 
@@ -60,8 +60,8 @@ export class Snapshotter {
    * written rarely.
    */
   get #isDue(): boolean {
-    const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#head.journalBytes;
-    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#head.bytes);
+    const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#currentSnapshot.journalBytes;
+    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#currentSnapshot.bytes);
   }
 
   /** Starts a snapshot if one is due and none is in progress. */
@@ -78,7 +78,7 @@ export class Snapshotter {
   async snapshotNow(): Promise<void> {
     const { position } = this.#applier.applied;
     while (this.#inProgress !== null) await this.#inProgress.catch(() => undefined);
-    await this.#start(() => this.#head.position < position);
+    await this.#start(() => this.#currentSnapshot.position < position);
   }
 
   #start(isNeeded: () => boolean): Promise<void> {
@@ -90,11 +90,11 @@ export class Snapshotter {
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
     const [journalStore, applier, { chunkBytes }] = [this.#journalStore, this.#applier, this.#options];
-    this.#head = await journalStore.readHead('linearizable');
+    this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
     const id = await journalStore.beginSnapshot();
     // Read again: `beginSnapshot` has fenced off earlier snapshots, so none of them can still become current.
-    const previous = await journalStore.readHead('linearizable');
+    const previous = await journalStore.readCurrentSnapshot('linearizable');
     await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
     const { applied } = applier;
     if (applied.position <= previous.position) return;
@@ -103,9 +103,9 @@ export class Snapshotter {
       throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
     const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
     await Promise.all(writes);
-    const head = { ...applied, id, bytes };
-    await journalStore.putHead(head);
-    this.#head = head;
+    const snapshot = { ...applied, id, bytes };
+    await journalStore.setCurrentSnapshot(snapshot);
+    this.#currentSnapshot = snapshot;
     await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
     await journalStore.dropBatchesUpTo(previous);

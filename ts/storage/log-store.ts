@@ -103,7 +103,7 @@ export interface LogStore {
 
 export class NativeLogStore implements LogStore {
   readonly #engine: Engine;
-  #hasQueued = false;
+  #hasUnstartedWrite = false;
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -133,13 +133,13 @@ export class NativeLogStore implements LogStore {
   }
 
   submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
-    this.#hasQueued = true;
+    this.#hasUnstartedWrite = true;
     return callNative(() => this.#engine.submit(buffer, start, end, hardStates, hardStateCount));
   }
 
   startWrite(): void {
-    if (!this.#hasQueued) return;
-    this.#hasQueued = false;
+    if (!this.#hasUnstartedWrite) return;
+    this.#hasUnstartedWrite = false;
     callNative(() => this.#engine.write());
   }
 

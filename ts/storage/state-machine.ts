@@ -148,7 +148,7 @@ export interface StateMachine {
 
 export class NativeStateMachine implements StateMachine {
   readonly #engine: Engine;
-  #hasQueued = false;
+  #hasDeferredApply = false;
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -161,7 +161,7 @@ export class NativeStateMachine implements StateMachine {
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
     try {
       const done = this.#engine.apply(group, to, wantResults, isUrgent);
-      if (!done) this.#hasQueued = true;
+      if (!done) this.#hasDeferredApply = true;
       return done;
     } catch (error) {
       throw toEraftError(error);
@@ -169,8 +169,8 @@ export class NativeStateMachine implements StateMachine {
   }
 
   startDeferredApply(): void {
-    if (!this.#hasQueued) return;
-    this.#hasQueued = false;
+    if (!this.#hasDeferredApply) return;
+    this.#hasDeferredApply = false;
     callNative(() => this.#engine.startDeferredApply());
   }
 

@@ -34,7 +34,7 @@ export interface DeliveryPlan {
 }
 
 /** The event loop of a receiving node. */
-export interface Receiver {
+export interface EventLoop {
   readonly paused: boolean;
   /** Calls `run` when the process next polls its sockets: immediately, unless the process is paused. */
   poll(run: () => void): void;
@@ -47,7 +47,7 @@ export interface Receiver {
 const HEAD_LENGTH_OFFSET = 4;
 const KIND_OFFSET = 12;
 
-const IMMEDIATE_RECEIVER: Receiver = { paused: false, poll: (run) => run() };
+const NEVER_PAUSED_LOOP: EventLoop = { paused: false, poll: (run) => run() };
 
 /** One direction between two nodes. */
 interface DirectedLink {
@@ -84,8 +84,8 @@ export class MemoryHub {
   }
 
   /** Creates the network of node `id`. It attaches to the hub when it is started. */
-  endpoint(id: NodeId, receiver: Receiver = IMMEDIATE_RECEIVER): MemoryNetwork {
-    return new MemoryNetwork(this, id, receiver);
+  endpoint(id: NodeId, eventLoop: EventLoop = NEVER_PAUSED_LOOP): MemoryNetwork {
+    return new MemoryNetwork(this, id, eventLoop);
   }
 
   /**
@@ -121,16 +121,16 @@ export class MemoryHub {
 
   heal(): void {
     this.#healAll();
-    for (const a of this.#endpoints.values()) this.join(a);
+    for (const a of this.#endpoints.values()) this.attach(a);
   }
 
   /** Connects a node that has started or resumed to every other node that accepts it. */
-  join(endpoint: MemoryNetwork): void {
+  attach(endpoint: MemoryNetwork): void {
     this.#endpoints.set(endpoint.id, endpoint);
     for (const other of this.#endpoints.values()) if (other !== endpoint) this.#connect(endpoint, other);
   }
 
-  leave(endpoint: MemoryNetwork): void {
+  detach(endpoint: MemoryNetwork): void {
     if (this.#endpoints.get(endpoint.id) === endpoint) this.#endpoints.delete(endpoint.id);
     for (const other of this.#endpoints.values()) other.markDisconnected(endpoint.id);
   }
@@ -169,7 +169,7 @@ export class MemoryHub {
 
   #deliver(from: MemoryNetwork, to: MemoryNetwork, frame: Uint8Array): void {
     if (this.#endpoints.get(to.id) !== to || this.#endpoints.get(from.id) !== from || !to.connected(from.id)) return;
-    to.receiver.poll(() => {
+    to.eventLoop.poll(() => {
       this.onDelivery?.(from.id, to.id, frame);
       const mutate = this.corrupt?.(from.id, to.id, frame) ?? null;
       try {
@@ -222,7 +222,7 @@ export class MemoryHub {
   #connect(a: MemoryNetwork, b: MemoryNetwork): void {
     if (a.connected(b.id) || a.handler === null || b.handler === null) return;
     if (this.isPartitioned(a.id, b.id) || this.isPartitioned(b.id, a.id)) return;
-    if (a.receiver.paused || b.receiver.paused) return;
+    if (a.eventLoop.paused || b.eventLoop.paused) return;
     const helloOfA = a.handler.hello(b.id);
     const helloOfB = b.handler.hello(a.id);
     const refusalByB = b.handler.validateHello(helloOfA, /* dialledId */ null);
@@ -267,7 +267,7 @@ function isHello(frame: Uint8Array): boolean {
 /** One node's endpoint of a `MemoryHub`. */
 export class MemoryNetwork implements Network {
   readonly id: NodeId;
-  readonly receiver: Receiver;
+  readonly eventLoop: EventLoop;
   /** Null before `start` and after `close`. */
   handler: NetworkHandler | null = null;
   readonly #hub: MemoryHub;
@@ -277,15 +277,15 @@ export class MemoryNetwork implements Network {
   readonly #peerErrors = new Map<NodeId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
 
-  constructor(hub: MemoryHub, id: NodeId, receiver: Receiver) {
+  constructor(hub: MemoryHub, id: NodeId, eventLoop: EventLoop) {
     this.#hub = hub;
     this.id = id;
-    this.receiver = receiver;
+    this.eventLoop = eventLoop;
   }
 
   async start(handler: NetworkHandler): Promise<void> {
     this.handler = handler;
-    this.#hub.join(this);
+    this.#hub.attach(this);
   }
 
   send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
@@ -303,7 +303,7 @@ export class MemoryNetwork implements Network {
   /** Addresses are ignored. The handshake refuses nodes that are not peers. */
   setPeers(peers: PeerAddresses): void {
     for (const id of this.#connected) if (!peers.has(id)) this.#hub.disconnect(this.id, id);
-    if (this.handler !== null) this.#hub.join(this);
+    if (this.handler !== null) this.#hub.attach(this);
   }
 
   flush(): void {}
@@ -317,7 +317,7 @@ export class MemoryNetwork implements Network {
     this.#hub.disconnect(this.id, id);
     // Reconnect after a delay, as a TCP peer would.
     this.#hub.options.clock.after(this.#hub.options.delayMs, () => {
-      if (this.handler !== null) this.#hub.join(this);
+      if (this.handler !== null) this.#hub.attach(this);
     });
   }
 
@@ -336,7 +336,7 @@ export class MemoryNetwork implements Network {
 
   async close(): Promise<void> {
     this.handler = null;
-    this.#hub.leave(this);
+    this.#hub.detach(this);
   }
 
   // ---- Called by the hub
@@ -349,7 +349,7 @@ export class MemoryNetwork implements Network {
 
   markDisconnected(id: NodeId): void {
     this.#desynchronized.delete(id);
-    if (this.#connected.delete(id)) this.receiver.poll(() => this.handler?.onConnected(id, /* connected */ false));
+    if (this.#connected.delete(id)) this.eventLoop.poll(() => this.handler?.onConnected(id, /* connected */ false));
   }
 
   sendHello(to: NodeId): void {

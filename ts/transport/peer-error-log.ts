@@ -64,7 +64,7 @@ export class PeerErrorLog {
   }
 
   /** Refuses a peer on a connection that this node dialled. */
-  refuseDialled(peer: Peer, connection: TcpConnection, refusal: Refusal): void {
+  refuseOutgoing(peer: Peer, connection: TcpConnection, refusal: Refusal): void {
     peer.refused++;
     this.report(peer, refusedLocally(refusal, /* isAuthenticated */ true));
     connection.refuse({ ...refusal, reason: refusal.publicReason });
@@ -76,7 +76,7 @@ export class PeerErrorLog {
    * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
    *   option, but also an impostor. If the real peer is connected, the refusal is therefore only logged.
    */
-  refuseAccepted(peer: Peer | undefined, connection: TcpConnection, hello: PeerHello, refusal: Refusal): void {
+  refuseIncoming(peer: Peer | undefined, connection: TcpConnection, hello: PeerHello, refusal: Refusal): void {
     connection.refuse({ ...refusal, reason: refusal.publicReason });
     const { id, clock, logger } = this.#options;
     if (peer !== undefined && !peer.connected && hello.to === id) {

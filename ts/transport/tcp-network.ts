@@ -113,14 +113,14 @@ export class TcpNetwork implements Network {
   #removePeer(peer: Peer): void {
     this.#peers.delete(peer.id);
     peer.redialTimer?.cancel();
-    peer.inbound?.close('the peer is no longer a member');
-    peer.outbound?.end('the peer is no longer a member');
+    peer.receiveConnection?.close('the peer is no longer a member');
+    peer.sendConnection?.end('the peer is no longer a member');
     if (peer.connected) this.#handler?.onConnected(peer.id, false);
   }
 
   send(to: NodeId, prefixAndHead: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
-    const connection = peer?.outbound;
+    const connection = peer?.sendConnection;
     if (
       peer === undefined ||
       connection === undefined ||
@@ -144,13 +144,13 @@ export class TcpNetwork implements Network {
   announce(): void {
     const handler = this.#handler;
     if (handler === null) return;
-    for (const peer of this.#peers.values()) peer.outbound?.sendHello(handler.hello(peer.id));
+    for (const peer of this.#peers.values()) peer.sendConnection?.sendHello(handler.hello(peer.id));
   }
 
   disconnect(id: NodeId): void {
     const peer = this.#peers.get(id);
-    peer?.outbound?.close('disconnected');
-    peer?.inbound?.close('disconnected');
+    peer?.sendConnection?.close('disconnected');
+    peer?.receiveConnection?.close('disconnected');
   }
 
   connected(id: NodeId): boolean {
@@ -158,7 +158,7 @@ export class TcpNetwork implements Network {
   }
 
   queuedBytes(id: NodeId): number {
-    return this.#peers.get(id)?.outbound?.queuedBytes ?? 0;
+    return this.#peers.get(id)?.sendConnection?.queuedBytes ?? 0;
   }
 
   counters(): readonly PeerCounters[] {
@@ -172,9 +172,9 @@ export class TcpNetwork implements Network {
     this.#stopWatchingTls?.();
     for (const peer of this.#peers.values()) {
       peer.redialTimer?.cancel();
-      peer.outbound?.end('closing');
-      peer.outbound = undefined;
-      peer.inbound?.close('closing');
+      peer.sendConnection?.end('closing');
+      peer.sendConnection = undefined;
+      peer.receiveConnection?.close('closing');
     }
     await this.#listener.close();
   }
@@ -199,7 +199,7 @@ export class TcpNetwork implements Network {
     const socket = tls === null ? connect(target) : tls.connect(target, peer.id);
     if (!this.#options.keepAlive) socket.unref(); // let the process exit
     const connection = new TcpConnection(socket, reader, peer.id, this.#dialledEvents);
-    peer.inbound = connection;
+    peer.receiveConnection = connection;
     socket.once(tls === null ? 'connect' : 'secureConnect', () => connection.sendHello(handler.hello(peer.id)));
   }
 
@@ -208,11 +208,11 @@ export class TcpNetwork implements Network {
    */
   #dialBack(peer: Peer): void {
     const now = this.#options.clock.now();
-    const { inbound } = peer;
-    const stuck = inbound?.socket.connecting === true && inbound.ticksSinceReceive > 0;
-    if ((inbound !== undefined && !stuck) || now - peer.lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
+    const { receiveConnection } = peer;
+    const stuck = receiveConnection?.socket.connecting === true && receiveConnection.ticksSinceReceive > 0;
+    if ((receiveConnection !== undefined && !stuck) || now - peer.lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
     peer.lastDialBackAt = now;
-    inbound?.close('redialling because the peer has connected');
+    receiveConnection?.close('redialling because the peer has connected');
     peer.redialTimer?.cancel();
     this.#dial(peer);
   }
@@ -225,7 +225,7 @@ export class TcpNetwork implements Network {
       if (handler === null || peer === undefined) return;
       const refusal = handler.validateHello(hello, peer.id);
       if (refusal !== null) {
-        this.#errorLog.refuseDialled(peer, connection, refusal);
+        this.#errorLog.refuseOutgoing(peer, connection, refusal);
         return;
       }
       if (connection.isEstablished) {
@@ -235,8 +235,8 @@ export class TcpNetwork implements Network {
         return;
       }
       connection.establish(peer.id, hello.incarnation, LIMITS.peerFrameBytesMax);
-      if (peer.outbound !== undefined && peer.outbound.incarnation !== hello.incarnation) {
-        peer.outbound.close(PEER_RESTARTED_REASON);
+      if (peer.sendConnection !== undefined && peer.sendConnection.incarnation !== hello.incarnation) {
+        peer.sendConnection.close(PEER_RESTARTED_REASON);
       }
       handler.onHello(hello);
       this.#updateConnected(peer);
@@ -251,11 +251,11 @@ export class TcpNetwork implements Network {
       this.#errorLog.onInvalidFrame(this.#peers.get(connection.peerId), connection, error),
     onClosed: (connection, reason) => {
       const peer = this.#peers.get(connection.peerId);
-      if (peer === undefined || peer.inbound !== connection) return;
+      if (peer === undefined || peer.receiveConnection !== connection) return;
       peer.addToTotals(connection);
-      peer.inbound = undefined;
+      peer.receiveConnection = undefined;
       this.#updateConnected(peer);
-      if (this.#closed || peer.inbound !== undefined) return; // a dial-back has already replaced the connection
+      if (this.#closed || peer.receiveConnection !== undefined) return; // a dial-back has already replaced the connection
       if (this.#options.tls?.isOptional === true && closedDuringTlsHandshake(connection)) {
         this.#dial(peer, null); // The peer may not have TLS enabled yet, so retry in plaintext.
         return;
@@ -284,17 +284,21 @@ export class TcpNetwork implements Network {
       if (connection.isEstablished) throw new Error('received a second hello on an accepted connection');
       const refusal = validateCertificate(connection, hello) ?? handler.validateHello(hello, /* dialledId */ null);
       if (refusal !== null) {
-        this.#errorLog.refuseAccepted(this.#peers.get(hello.node), connection, hello, refusal);
+        this.#errorLog.refuseIncoming(this.#peers.get(hello.node), connection, hello, refusal);
         return;
       }
       const peer = this.#peers.get(hello.node) ?? this.setAddress(hello.node, hello.peerAddress);
-      if (peer.connected && peer.inbound !== undefined && peer.inbound.incarnation !== hello.incarnation) {
+      if (
+        peer.connected &&
+        peer.receiveConnection !== undefined &&
+        peer.receiveConnection.incarnation !== hello.incarnation
+      ) {
         // A second process claims the id of a connected peer. It waits until `#checkDuplicate` can tell why.
         peer.duplicate?.connection.close('superseded by a newer connection for the same node');
-        peer.duplicate = { connection, hello, receivedBytes: peer.inbound.receivedBytes, ticksWaited: 0 };
+        peer.duplicate = { connection, hello, receivedBytes: peer.receiveConnection.receivedBytes, ticksWaited: 0 };
         return;
       }
-      this.#adoptOutbound(handler, peer, connection, hello);
+      this.#adoptSendConnection(handler, peer, connection, hello);
     },
     onRefusal: (connection, refusal) => {
       if (!connection.isEstablished) throw new Error('received a refusal before the hello');
@@ -316,21 +320,21 @@ export class TcpNetwork implements Network {
       const peer = this.#peers.get(connection.peerId);
       if (peer === undefined) return;
       peer.addToTotals(connection);
-      if (peer.outbound === connection) peer.outbound = undefined;
+      if (peer.sendConnection === connection) peer.sendConnection = undefined;
       this.#updateConnected(peer);
     },
   };
 
   /** Makes an accepted connection the one on which this node sends to `peer`. */
-  #adoptOutbound(handler: NetworkHandler, peer: Peer, connection: TcpConnection, hello: PeerHello): void {
+  #adoptSendConnection(handler: NetworkHandler, peer: Peer, connection: TcpConnection, hello: PeerHello): void {
     this.#listener.untrack(connection);
     // Close the old connections first, so that the handler learns that frames in flight may be lost.
-    peer.outbound?.close('replaced by a newer connection');
-    if (peer.inbound?.isEstablished === true && peer.inbound.incarnation !== hello.incarnation)
-      peer.inbound.close(PEER_RESTARTED_REASON);
+    peer.sendConnection?.close('replaced by a newer connection');
+    if (peer.receiveConnection?.isEstablished === true && peer.receiveConnection.incarnation !== hello.incarnation)
+      peer.receiveConnection.close(PEER_RESTARTED_REASON);
     connection.establish(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
     connection.sendHello(handler.hello(peer.id));
-    peer.outbound = connection;
+    peer.sendConnection = connection;
     peer.hello = hello;
     handler.onHello(hello);
     this.#updateConnected(peer);
@@ -344,13 +348,17 @@ export class TcpNetwork implements Network {
    * handshake.
    */
   #checkDuplicate(handler: NetworkHandler, peer: Peer, duplicate: DuplicateConnection): void {
-    const { inbound, outbound, hello } = peer;
+    const { receiveConnection, sendConnection, hello } = peer;
     // Wait two ticks, so that the first process has had time to send a ping.
-    if (++duplicate.ticksWaited < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes)
+    if (
+      ++duplicate.ticksWaited < 2 ||
+      receiveConnection === undefined ||
+      receiveConnection.receivedBytes === duplicate.receivedBytes
+    )
       return;
     peer.duplicate = undefined;
-    if (!duplicate.connection.isOpen || outbound === undefined || hello === undefined) return;
-    const refusal = duplicateNodeRefusal(hello, outbound, duplicate.hello, duplicate.connection);
+    if (!duplicate.connection.isOpen || sendConnection === undefined || hello === undefined) return;
+    const refusal = duplicateNodeRefusal(hello, sendConnection, duplicate.hello, duplicate.connection);
     peer.refused++;
     duplicate.connection.sendHello(handler.hello(peer.id));
     duplicate.connection.refuse(refusal);
@@ -374,7 +382,7 @@ export class TcpNetwork implements Network {
     const { duplicate } = peer;
     peer.duplicate = undefined;
     if (!connected && handler !== null && duplicate?.connection.isOpen === true)
-      this.#adoptOutbound(handler, peer, duplicate.connection, duplicate.hello);
+      this.#adoptSendConnection(handler, peer, duplicate.connection, duplicate.hello);
   }
 
   // ---- Watchdog
@@ -389,11 +397,14 @@ export class TcpNetwork implements Network {
   }
 
   #checkPeer(peer: Peer): void {
-    const { inbound, outbound } = peer;
-    if (inbound !== undefined && ++inbound.ticksSinceReceive > SILENT_TICKS_MAX) {
-      inbound.close(inbound.isEstablished ? 'the peer has stopped sending' : 'timed out waiting for a response');
-    } else if (inbound?.checkFrameTimeout() === true) inbound.close('timed out waiting for the rest of a frame');
-    outbound?.checkSendQueue();
+    const { receiveConnection, sendConnection } = peer;
+    if (receiveConnection !== undefined && ++receiveConnection.ticksSinceReceive > SILENT_TICKS_MAX) {
+      receiveConnection.close(
+        receiveConnection.isEstablished ? 'the peer has stopped sending' : 'timed out waiting for a response',
+      );
+    } else if (receiveConnection?.checkFrameTimeout() === true)
+      receiveConnection.close('timed out waiting for the rest of a frame');
+    sendConnection?.checkSendQueue();
     if (peer.duplicate !== undefined && this.#handler !== null)
       this.#checkDuplicate(this.#handler, peer, peer.duplicate);
     if (!peer.connected) return;

@@ -31,9 +31,9 @@ export class Peer {
   /** The number of failed dials since the addresses last changed. It selects the next address to try. */
   #failedDials = 0;
   /** The connection that this node dialled, and on which it receives. */
-  inbound: TcpConnection | undefined;
+  receiveConnection: TcpConnection | undefined;
   /** The connection that the peer dialled, and on which this node sends. Its handshake is always complete. */
-  outbound: TcpConnection | undefined;
+  sendConnection: TcpConnection | undefined;
   /** The handshake message that the peer sent when it dialled. */
   hello: PeerHello | undefined;
   duplicate: DuplicateConnection | undefined;
@@ -96,7 +96,10 @@ export class Peer {
    * restart, are equal.
    */
   get isFullyConnected(): boolean {
-    return this.inbound?.isEstablished === true && this.inbound.incarnation === this.outbound?.incarnation;
+    return (
+      this.receiveConnection?.isEstablished === true &&
+      this.receiveConnection.incarnation === this.sendConnection?.incarnation
+    );
   }
 
   /** Adds the counters of a closed connection to the peer's totals. */
@@ -108,15 +111,15 @@ export class Peer {
   }
 
   counters(): PeerCounters {
-    const { inbound, outbound } = this;
+    const { receiveConnection, sendConnection } = this;
     return {
       id: this.id,
       connected: this.connected,
-      queuedBytes: outbound?.queuedBytes ?? 0,
-      sentFrames: this.#closedTotals.sentFrames + (outbound?.sentFrames ?? 0),
-      sentBytes: this.#closedTotals.sentBytes + (outbound?.sentBytes ?? 0),
-      receivedFrames: this.#closedTotals.receivedFrames + (inbound?.receivedFrames ?? 0),
-      receivedBytes: this.#closedTotals.receivedBytes + (inbound?.receivedBytes ?? 0),
+      queuedBytes: sendConnection?.queuedBytes ?? 0,
+      sentFrames: this.#closedTotals.sentFrames + (sendConnection?.sentFrames ?? 0),
+      sentBytes: this.#closedTotals.sentBytes + (sendConnection?.sentBytes ?? 0),
+      receivedFrames: this.#closedTotals.receivedFrames + (receiveConnection?.receivedFrames ?? 0),
+      receivedBytes: this.#closedTotals.receivedBytes + (receiveConnection?.receivedBytes ?? 0),
       dropped: this.dropped,
       invalidFrames: this.invalidFrames,
       refused: this.refused,

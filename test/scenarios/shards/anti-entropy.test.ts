@@ -33,73 +33,73 @@ function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids):
 }
 
 /** Returns a shard that has no replica on the meta leader. `digit` is the shard's first key. */
-async function remoteShard(store: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
-  const { shards } = await store.fetchShards();
-  const metaLeader = store.sim.leader();
+async function remoteShard(harness: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
+  const { shards } = await harness.fetchShards();
+  const metaLeader = harness.sim.leader();
   const shard = shards.find(({ nodes }) => !nodes.includes(metaLeader));
   assert.ok(shard !== undefined);
   return { id: shard.id, digit: Buffer.from(shard.start).toString() || '0', metaLeader };
 }
 
 test('when the meta leader misses the broadcast of a split, the new shard is still reachable and later splits work', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
-  const { sim, cluster } = store;
-  const { id, digit, metaLeader } = await remoteShard(store);
-  await store.runFor(2_000);
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
+  const { sim, cluster } = harness;
+  const { id, digit, metaLeader } = await remoteShard(harness);
+  await harness.runFor(2_000);
   const groupIds = (): number[] =>
     sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((replica) => replica.groupId) ?? []);
   const lastIndex = (): number =>
     Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
   const split = cluster.split(`${digit}5`);
-  await store.runUntil(() => lastIndex() > lastIndexBefore, 'the shard leader to append the split entry');
-  const drainQueues = fillQueues(store, metaLeader);
-  await store.runUntil(() => Math.max(...groupIds()) > maxGroupId, 'the child shard');
-  await store.runFor(400);
+  await harness.runUntil(() => lastIndex() > lastIndexBefore, 'the shard leader to append the split entry');
+  const drainQueues = fillQueues(harness, metaLeader);
+  await harness.runUntil(() => Math.max(...groupIds()) > maxGroupId, 'the child shard');
+  await harness.runFor(400);
   drainQueues();
-  await store.runUntilDone(split);
-  await store.runUntilDone(store.textKv.put(`${digit}7`, 'x'));
-  await store.runUntilDone(cluster.split('4x'));
+  await harness.runUntilDone(split);
+  await harness.runUntilDone(harness.textKv.put(`${digit}7`, 'x'));
+  await harness.runUntilDone(cluster.split('4x'));
 });
 
 test('when the meta leader misses the leader change of a quiesced shard, the shard can still be split', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
-  const { id, digit, metaLeader } = await remoteShard(store);
-  await store.runFor(5_000); // The shard quiesces.
-  const oldLeader = leaderOf(store, id);
-  const drainQueues = fillQueues(store, metaLeader);
-  await store.crash(oldLeader);
-  const others = store.sim.ids.filter((node) => node !== oldLeader);
-  await store.runUntil(() => leaderOf(store, id, others) !== 0, 'a new leader');
-  await store.runFor(300);
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
+  const { id, digit, metaLeader } = await remoteShard(harness);
+  await harness.runFor(5_000); // The shard quiesces.
+  const oldLeader = leaderOf(harness, id);
+  const drainQueues = fillQueues(harness, metaLeader);
+  await harness.crash(oldLeader);
+  const others = harness.sim.ids.filter((node) => node !== oldLeader);
+  await harness.runUntil(() => leaderOf(harness, id, others) !== 0, 'a new leader');
+  await harness.runFor(300);
   drainQueues();
-  await store.runUntilDone(store.cluster.split(`${digit}5`));
+  await harness.runUntilDone(harness.cluster.split(`${digit}5`));
 });
 
 test('a node learns of the shards that were created while it waited for its recovery quorum', async () => {
-  await using store = await ShardedHarness.open({ seed: 2, nodes: 5, splits: SPLITS });
-  const { sim, cluster } = store;
+  await using harness = await ShardedHarness.open({ seed: 2, nodes: 5, splits: SPLITS });
+  const { sim, cluster } = harness;
   const [rolledBack = 0, crashedNode = 0] = sim.ids.filter((id) => id !== sim.leader());
   const node = sim.node(rolledBack);
-  await store.crash(rolledBack);
+  await harness.crash(rolledBack);
   node.copyDirectory();
-  await store.start(rolledBack);
-  for (const digit of '0369') await store.runUntilDone(store.textKv.put(digit, 'x'));
-  await store.crash(rolledBack, crashedNode);
+  await harness.start(rolledBack);
+  for (const digit of '0369') await harness.runUntilDone(harness.textKv.put(digit, 'x'));
+  await harness.crash(rolledBack, crashedNode);
   node.rollBack(); // Restore the old copy. The node then waits for all its peers (its recovery quorum).
   const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
-  await store.start(rolledBack);
-  await store.runUntil(() => problem() !== '', 'the node to detect the rollback');
-  const { shards } = await store.fetchShards();
+  await harness.start(rolledBack);
+  await harness.runUntil(() => problem() !== '', 'the node to detect the rollback');
+  const { shards } = await harness.fetchShards();
   const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean =>
     !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
   const starts = shards.filter(hasQuorum).map(({ start }) => Buffer.from(start).toString() || '0');
   assert.notEqual(starts.length, 0);
-  for (const digit of starts) await store.runUntilDone(cluster.split(`${digit}5`));
+  for (const digit of starts) await harness.runUntilDone(cluster.split(`${digit}5`));
   assertGolden('older copy waits for a peer', maskNumbers(problem()));
-  await store.runFor(5_000);
-  await store.start(crashedNode);
-  await store.runUntil(() => problem() === '', 'the node to finish recovery');
+  await harness.runFor(5_000);
+  await harness.start(crashedNode);
+  await harness.runUntil(() => problem() === '', 'the node to finish recovery');
   // An in-process client, as used by `Store` and the HTTP API on that node.
   const clock = new ProcessClock(sim.time);
   const kv = new KeyValueClient({
@@ -111,12 +111,13 @@ test('a node learns of the shards that were created while it waited for its reco
     },
     ...{ timeoutMs: 60_000, queueCommandsMax: 1_000, queueBytesMax: 1_000_000 },
   });
-  for (const digit of '0369') for (const key of [`${digit}1`, `${digit}7`]) await store.runUntilDone(kv.put(key, 'x'));
+  for (const digit of '0369')
+    for (const key of [`${digit}1`, `${digit}7`]) await harness.runUntilDone(kv.put(key, 'x'));
 });
 
 test('after half of all control messages are lost, the shard maps converge and nodes then exchange only digests', async () => {
-  await using store = await ShardedHarness.open({ seed: 3, nodes: 5, splits: SPLITS });
-  const { sim, cluster } = store;
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 5, splits: SPLITS });
+  const { sim, cluster } = harness;
   const { hub, random } = sim;
   // Control messages, such as broadcasts and digests, are outside the Raft protocol. Byte 12 is a peer frame's kind.
   const isControlFrame = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
@@ -124,17 +125,17 @@ test('after half of all control messages are lost, the shard maps converge and n
     delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3], // An empty list drops the frame.
     inOrder: true,
   });
-  for (const key of ['1', '2', '4', '5', '7', '8']) await store.runUntilDone(cluster.split(key));
+  for (const key of ['1', '2', '4', '5', '7', '8']) await harness.runUntilDone(cluster.split(key));
   for (const id of sim.ids) {
-    await store.crash(id);
-    await store.runFor(3_000);
-    await store.start(id);
+    await harness.crash(id);
+    await harness.runFor(3_000);
+    await harness.start(id);
   }
-  const { shards } = await store.waitForStablePlacement();
+  const { shards } = await harness.waitForStablePlacement();
   hub.faultModel = null;
-  await store.runFor(5_000);
+  await harness.runFor(5_000);
   for (const { id } of shards) {
-    const leader = leaderOf(store, id);
+    const leader = leaderOf(harness, id);
     const knownLeaders = sim.ids.map((node) => sim.node(node).multiRaft?.shardMap.find(id)?.leader);
     assert.deepEqual(knownLeaders, [leader, leader, leader, leader, leader], `leader of shard ${id}`);
   }
@@ -142,7 +143,7 @@ test('after half of all control messages are lost, the shard maps converge and n
   hub.onSend = (_from, _to, frame) => {
     if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
-  await store.runFor(20_000);
+  await harness.runFor(20_000);
   // Every message must be a digest of the whole map, and all digests must be equal.
   const sums = messages.map((message) =>
     message.type === 'digest' && message.sums.length === 1 ? message.sums[0] : message,

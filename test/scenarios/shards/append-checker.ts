@@ -9,7 +9,7 @@ const THINK_TIME_MS = 100;
 
 /** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
 export class AppendChecker {
-  readonly #store: ShardedHarness;
+  readonly #harness: ShardedHarness;
   readonly #client: Store;
   readonly #expected: Map<string, string>;
   #appends = 0;
@@ -17,8 +17,8 @@ export class AppendChecker {
   #isStopped = false;
 
   /** @param client - The client that sends the reads and appends. */
-  constructor(store: ShardedHarness, keys = DIGIT_KEYS, client = store.textKv) {
-    this.#store = store;
+  constructor(harness: ShardedHarness, keys = DIGIT_KEYS, client = harness.textKv) {
+    this.#harness = harness;
     this.#client = client;
     this.#expected = new Map(keys.map((key) => [key, '']));
   }
@@ -29,12 +29,12 @@ export class AppendChecker {
 
   /** Appends once to each key. */
   async append(bytes = 20): Promise<void> {
-    await this.#store.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
+    await this.#harness.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
   }
 
   /** Asserts that each key has its expected value. */
   async check(keys: readonly string[] = [...this.#expected.keys()]): Promise<void> {
-    await this.#store.runUntilDone(Promise.all(keys.map((key) => this.#check(key))));
+    await this.#harness.runUntilDone(Promise.all(keys.map((key) => this.#check(key))));
   }
 
   async checkAndAppend(): Promise<void> {
@@ -51,15 +51,15 @@ export class AppendChecker {
   /** Stops the background writers and checks every key. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    await this.#store.runUntilDone(this.#writers ?? Promise.resolve(), 'responses to all appends');
+    await this.#harness.runUntilDone(this.#writers ?? Promise.resolve(), 'responses to all appends');
     await this.check();
   }
 
   async #writeLoop(key: string): Promise<void> {
     while (!this.#isStopped) {
       await this.#append(key, 10);
-      if (this.#store.randomInt(4) === 0) await this.#check(key);
-      await this.#store.sleep(this.#store.randomInt(THINK_TIME_MS));
+      if (this.#harness.randomInt(4) === 0) await this.#check(key);
+      await this.#harness.sleep(this.#harness.randomInt(THINK_TIME_MS));
     }
   }
 

@@ -29,53 +29,53 @@ const sortedLines = (text: string): string => text.split('\n').sort().join('\n')
 const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
 
 /** Writes `mib` MiB of values under numbered keys that start with `prefix`. */
-async function fill(store: ShardedHarness, prefix: string, mib: number, ttlMs?: number): Promise<void> {
+async function fill(harness: ShardedHarness, prefix: string, mib: number, ttlMs?: number): Promise<void> {
   for (let i = 0; i < (mib * MiB) / VALUE.length; i++)
-    await store.runUntilDone(store.client.put(`${prefix}${paddedKey(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
+    await harness.runUntilDone(harness.client.put(`${prefix}${paddedKey(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
 }
 
 /** Waits until no more splits happen, and returns the shards. */
-async function stableShards(store: ShardedHarness): Promise<readonly ShardInfo[]> {
+async function stableShards(harness: ShardedHarness): Promise<readonly ShardInfo[]> {
   for (;;) {
-    const before = await store.fetchShards();
-    await store.runFor(1.5 * SPLIT_AFTER_MS);
-    const { number, shards } = await store.fetchShards();
+    const before = await harness.fetchShards();
+    await harness.runFor(1.5 * SPLIT_AFTER_MS);
+    const { number, shards } = await harness.fetchShards();
     if (number === before.number) return shards;
   }
 }
 
 /** Returns the warnings about shards that are over a limit but were not split, one per line. */
-async function splitWarnings(store: ShardedHarness): Promise<string> {
-  return unsplitShardWarnings(await store.runUntilDone(store.client.status())).join('\n');
+async function splitWarnings(harness: ShardedHarness): Promise<string> {
+  return unsplitShardWarnings(await harness.runUntilDone(harness.client.status())).join('\n');
 }
 
 /** Runs `call` 1,000 times per second for `ms` milliseconds. */
-async function load(store: ShardedHarness, ms: number, call: (i: number) => Promise<unknown>): Promise<void> {
+async function load(harness: ShardedHarness, ms: number, sendRequest: (i: number) => Promise<unknown>): Promise<void> {
   const calls: Promise<unknown>[] = [];
   while (calls.length < ms) {
-    for (let i = 0; i < 20; i++) calls.push(call(calls.length));
-    await store.runFor(20);
+    for (let i = 0; i < 20; i++) calls.push(sendRequest(calls.length));
+    await harness.runFor(20);
   }
-  await store.runUntilDone(Promise.all(calls));
+  await harness.runUntilDone(Promise.all(calls));
 }
 
 test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
-  await using store = await open(4701, 5);
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  await fill(store, 'apples/', 0.6);
-  assert.equal((await stableShards(store))[0]?.origin, null);
-  await fill(store, 'pears/', 0.6);
-  const layout = (await stableShards(store)).map((shard) => [startOf(shard), shard.nodes.length]);
+  await using harness = await open(4701, 5);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await fill(harness, 'apples/', 0.6);
+  assert.equal((await stableShards(harness))[0]?.origin, null);
+  await fill(harness, 'pears/', 0.6);
+  const layout = (await stableShards(harness)).map((shard) => [startOf(shard), shard.nodes.length]);
   assert.deepEqual(layout, [
     ['', 5],
     ['p', 5],
   ]);
-  await store.runUntilDone(store.cluster.split('x'));
-  await store.runUntilDone(store.cluster.move(3, [1, 2, await store.addNode()]));
-  await store.crash(1, 2, 3, 4, 5, 6);
-  await store.start(1, 2, 3, 4, 5, 6);
-  await stableShards(store);
-  const { shards = [], splitLimits } = await store.runUntilDone(store.sim.kvNode(6).service.clusterStatus());
+  await harness.runUntilDone(harness.cluster.split('x'));
+  await harness.runUntilDone(harness.cluster.move(3, [1, 2, await harness.addNode()]));
+  await harness.crash(1, 2, 3, 4, 5, 6);
+  await harness.start(1, 2, 3, 4, 5, 6);
+  await stableShards(harness);
+  const { shards = [], splitLimits } = await harness.runUntilDone(harness.sim.kvNode(6).service.clusterStatus());
   const origins = [
     { from: 1, ...BY_SIZE },
     { from: 2, ...BY_SIZE },
@@ -89,19 +89,19 @@ test('a store over the size limit splits between key prefixes, keeps five replic
 });
 
 test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
-  await using store = await open(4702, 3);
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: null }));
-  await fill(store, '', 4);
-  assert.equal((await stableShards(store)).length, 1);
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  await using harness = await open(4702, 3);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: null }));
+  await fill(harness, '', 4);
+  assert.equal((await stableShards(harness)).length, 1);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
   for (const id of [1, 2, 3, 1, 2, 3]) {
-    await store.runFor(store.randomInt(400));
-    await store.crash(id);
-    await store.start(id);
+    await harness.runFor(harness.randomInt(400));
+    await harness.crash(id);
+    await harness.start(id);
   }
-  await store.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
-  const startIndexes = (await stableShards(store)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
+  await harness.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
+  const startIndexes = (await stableShards(harness)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
   // The 4 MiB are 512 values of 8 KiB, so the last shard ends at index 512.
   const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
   assert.ok(
@@ -111,72 +111,72 @@ test('a store far over the size limit splits into even shards despite crashes, a
 });
 
 test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
-  await using store = await open(4703, 1);
-  await fill(store, 'deleted/', 1);
-  await fill(store, 'expired/', 1, 5_000);
-  for (let i = 0; i < 2; i++) await fill(store, 'replaced/', 0.8);
-  await store.runUntilDone(store.client.deleteRange({ prefix: 'deleted/' }));
-  await store.runFor(5_000);
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  assert.equal((await stableShards(store)).length, 1);
-  assert.equal(await splitWarnings(store), '');
+  await using harness = await open(4703, 1);
+  await fill(harness, 'deleted/', 1);
+  await fill(harness, 'expired/', 1, 5_000);
+  for (let i = 0; i < 2; i++) await fill(harness, 'replaced/', 0.8);
+  await harness.runUntilDone(harness.client.deleteRange({ prefix: 'deleted/' }));
+  await harness.runFor(5_000);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(harness)).length, 1);
+  assert.equal(await splitWarnings(harness), '');
 });
 
 test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
-  await using store = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
-  await store.runUntilDone(store.cluster.split('m'));
-  await store.runUntilDone(store.cluster.move(2, [1]));
-  await fill(store, 'a', 1.2);
-  await store.runUntilDone(store.client.put('z', new Uint8Array(MiB)));
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  assert.equal((await stableShards(store)).length, 2);
-  assertGolden('placed by hand', sortedLines(await splitWarnings(store)));
-  await store.runUntilDone(store.cluster.release(2));
-  assert.equal((await stableShards(store)).length, 3);
-  assertGolden('one large value', await splitWarnings(store));
+  await using harness = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
+  await harness.runUntilDone(harness.cluster.split('m'));
+  await harness.runUntilDone(harness.cluster.move(2, [1]));
+  await fill(harness, 'a', 1.2);
+  await harness.runUntilDone(harness.client.put('z', new Uint8Array(MiB)));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(harness)).length, 2);
+  assertGolden('placed by hand', sortedLines(await splitWarnings(harness)));
+  await harness.runUntilDone(harness.cluster.release(2));
+  assert.equal((await stableShards(harness)).length, 3);
+  assertGolden('one large value', await splitWarnings(harness));
 });
 
 test('a split command for an outdated key range is ignored', async () => {
-  await using store = await open(4705, 1);
-  await store.runUntilDone(store.cluster.split('m'));
+  await using harness = await open(4705, 1);
+  await harness.runUntilDone(harness.cluster.split('m'));
   const command = { type: 'split', group: 2, id: 99, key: 'l' } as const;
-  store.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: '' });
-  assert.equal((await stableShards(store)).length, 2);
-  store.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: 'm' });
-  assert.equal((await stableShards(store)).length, 3);
+  harness.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: '' });
+  assert.equal((await stableShards(harness)).length, 2);
+  harness.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: 'm' });
+  assert.equal((await stableShards(harness)).length, 3);
 });
 
 test('the store of a replicated state machine never splits', async () => {
-  await using store = await open(4706, 1, { kind: 'stateMachine' });
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  await fill(store, '', 1.5);
-  assert.equal((await stableShards(store)).length, 1);
+  await using harness = await open(4706, 1, { kind: 'stateMachine' });
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  await fill(harness, '', 1.5);
+  assert.equal((await stableShards(harness)).length, 1);
 });
 
 test('a hot shard splits at the median of its load, once a node is available to take half of it', async () => {
-  await using store = await open(4707, 3);
-  await store.runUntilDone(store.cluster.setSplitLimits({ load: 750 }));
-  await fill(store, 'cold/', 0.5);
+  await using harness = await open(4707, 3);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
+  await fill(harness, 'cold/', 0.5);
   const call = (i: number) =>
     i % 2 === 0
-      ? store.client.put(`hot/a${store.randomInt(100)}`, 'v')
-      : store.client.get(`hot/b${store.randomInt(100)}`);
-  await load(store, 2 * SPLIT_AFTER_MS, call);
-  assertGolden('too few nodes', await splitWarnings(store));
-  await store.addNode();
-  await load(store, 3 * SPLIT_AFTER_MS, call);
-  const shards = await stableShards(store);
+      ? harness.client.put(`hot/a${harness.randomInt(100)}`, 'v')
+      : harness.client.get(`hot/b${harness.randomInt(100)}`);
+  await load(harness, 2 * SPLIT_AFTER_MS, call);
+  assertGolden('too few nodes', await splitWarnings(harness));
+  await harness.addNode();
+  await load(harness, 3 * SPLIT_AFTER_MS, call);
+  const shards = await stableShards(harness);
   assert.deepEqual(shards.map(startOf), ['', 'hot/b']);
   assert.deepEqual(shards[1]?.origin, { from: 2, by: 'load', limit: 750 });
   assert.notEqual(shards[0]?.leader, shards[1]?.leader);
 });
 
 test('load that a split would not spread causes no split, and the status gives the reason while the load lasts', async () => {
-  await using store = await open(4708, 3);
-  await store.addNode();
-  await store.runUntilDone(store.cluster.setSplitLimits({ load: 500 }));
-  const { client } = store;
-  const randomKey = (): string => paddedKey(store.randomInt(1_000));
+  await using harness = await open(4708, 3);
+  await harness.addNode();
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 500 }));
+  const { client } = harness;
+  const randomKey = (): string => paddedKey(harness.randomInt(1_000));
   // Each case has a golden-file label (undefined if no warning is expected), a duration as a multiple of
   // SPLIT_AFTER_MS, and a request.
   const loads: [string | undefined, number, (i: number) => Promise<unknown>][] = [
@@ -187,60 +187,60 @@ test('load that a split would not spread causes no split, and the status gives t
     [undefined, 0.5, () => client.put(randomKey(), 'a short burst')],
   ];
   for (const [label, durationFactor, call] of loads) {
-    await load(store, durationFactor * SPLIT_AFTER_MS, call);
-    if (label === undefined) assert.equal(await splitWarnings(store), '');
-    else assertGolden(label, await splitWarnings(store));
-    assert.equal((await stableShards(store)).length, 1, label);
-    assert.equal(await splitWarnings(store), '');
+    await load(harness, durationFactor * SPLIT_AFTER_MS, call);
+    if (label === undefined) assert.equal(await splitWarnings(harness), '');
+    else assertGolden(label, await splitWarnings(harness));
+    assert.equal((await stableShards(harness)).length, 1, label);
+    assert.equal(await splitWarnings(harness), '');
   }
 });
 
 test('load, even on missing keys, causes at most four splits per node', async () => {
-  await using store = await open(4709, 2);
-  await store.runUntilDone(store.cluster.split('m'));
-  await store.runUntilDone(store.cluster.setReplicas(1));
-  await store.runUntilDone(store.cluster.setSplitLimits({ load: 100 }));
-  const read = () => store.client.get(paddedKey(store.randomInt(1_000)));
-  await load(store, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
-  const warnings = await splitWarnings(store);
+  await using harness = await open(4709, 2);
+  await harness.runUntilDone(harness.cluster.split('m'));
+  await harness.runUntilDone(harness.cluster.setReplicas(1));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 100 }));
+  const read = () => harness.client.get(paddedKey(harness.randomInt(1_000)));
+  await load(harness, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
+  const warnings = await splitWarnings(harness);
   // Each warning must name the limit of eight splits: four for each of the two nodes.
   for (const warning of warnings.split('\n')) assert.ok(numbersIn(warning).slice(1).includes(8), warning);
   // The number of shards that are over the limit varies, so duplicate lines are removed.
   assertGolden('too many splits by load', [...new Set(maskNumbers(warnings).split('\n'))].join('\n'));
-  assert.equal((await stableShards(store)).length, 2 + 8);
+  assert.equal((await stableShards(harness)).length, 2 + 8);
 });
 
 test('a store with one voter and one learner does not split automatically', async () => {
-  await using store = await open(4710, 1);
-  await store.addNode();
-  await fill(store, '', 1.2);
-  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
-  assert.equal((await stableShards(store)).length, 1);
-  assertGolden('one voter and a learner', await splitWarnings(store));
+  await using harness = await open(4710, 1);
+  await harness.addNode();
+  await fill(harness, '', 1.2);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(harness)).length, 1);
+  assertGolden('one voter and a learner', await splitWarnings(harness));
 });
 
 test('when the first split happens while a node is being replaced, the new shards also move off that node', async () => {
-  await using store = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
-  for (let i = 0; i < 500; i++) await store.runUntilDone(store.client.put(paddedKey(i), seededBytes(8 * KiB, i)));
-  await store.runUntilDone(store.client.compact());
-  await store.runFor(1_000);
-  const replacement = await store.addNode();
-  const replaced = store.cluster.replace(1, replacement);
-  await store.runFor(300);
-  await store.runUntilDone(store.cluster.split(paddedKey(250)));
-  await store.runUntilDone(replaced);
-  await store.crash(1);
-  const client = await store.connect({ timeoutMs: 10_000 });
-  assert.ok((await store.runUntilDone(client.getMany([paddedKey(0), paddedKey(499)]))).every(Boolean));
+  await using harness = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
+  for (let i = 0; i < 500; i++) await harness.runUntilDone(harness.client.put(paddedKey(i), seededBytes(8 * KiB, i)));
+  await harness.runUntilDone(harness.client.compact());
+  await harness.runFor(1_000);
+  const replacement = await harness.addNode();
+  const replaced = harness.cluster.replace(1, replacement);
+  await harness.runFor(300);
+  await harness.runUntilDone(harness.cluster.split(paddedKey(250)));
+  await harness.runUntilDone(replaced);
+  await harness.crash(1);
+  const client = await harness.connect({ timeoutMs: 10_000 });
+  assert.ok((await harness.runUntilDone(client.getMany([paddedKey(0), paddedKey(499)]))).every(Boolean));
 });
 
 test('load from cross-shard transactions splits the coordinator shard', async () => {
-  await using store = await open(4711, 3);
-  await store.addNode();
-  await store.runUntilDone(store.cluster.split('m'));
-  await store.runUntilDone(store.cluster.setSplitLimits({ load: 750 }));
-  await load(store, 3 * SPLIT_AFTER_MS, () =>
-    store.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(store.randomInt(1_000))}` }]),
+  await using harness = await open(4711, 3);
+  await harness.addNode();
+  await harness.runUntilDone(harness.cluster.split('m'));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 750 }));
+  await load(harness, 3 * SPLIT_AFTER_MS, () =>
+    harness.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(harness.randomInt(1_000))}` }]),
   );
-  assert.ok((await stableShards(store)).length > 2);
+  assert.ok((await stableShards(harness)).length > 2);
 });

@@ -19,73 +19,73 @@ import {
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 test('a getMany that finishes does not release the cross-shard snapshot that it shares with a scan', async () => {
-  await using store = await openThreeShards(5501);
-  const kv = localClientOn(store, 1);
+  await using harness = await openThreeShards(5501);
+  const kv = localClientOn(harness, 1);
   const loops = [...SHARD_KEYS, ...SHARD_KEYS].map((key) =>
-    repeatUntilStopped(store, () => store.textKv.increment(key)),
+    repeatUntilStopped(harness, () => harness.textKv.increment(key)),
   );
-  loops.push(repeatUntilStopped(store, () => getManyValues(kv)));
+  loops.push(repeatUntilStopped(harness, () => getManyValues(kv)));
   const scans = Array.from({ length: 6 }, () => kv.scan({ snapshot: true, pageBytes: 1 })[Symbol.asyncIterator]());
   for (const [i, scan] of scans.entries()) {
-    await store.runUntilDone(scan.next());
-    await store.runFor(i);
+    await harness.runUntilDone(scan.next());
+    await harness.runFor(i);
   }
   for (const stop of loops) await stop();
   // Wait longer than the 10 s idle timeout of a snapshot that only getMany uses.
-  await store.runFor(11_000);
-  for (const scan of scans) await store.runUntilDone(scan.next());
+  await harness.runFor(11_000);
+  for (const scan of scans) await harness.runUntilDone(scan.next());
 });
 
 test('scans that are aborted while their cross-shard snapshot is taken do not leak read snapshots', async () => {
-  await using store = await openThreeShards(5502);
+  await using harness = await openThreeShards(5502);
   for (let i = 0; i < 40; i++) {
     const abort = new AbortController();
-    const scan = scanValues(store.textKv, { signal: abort.signal }).catch(() => undefined);
-    await store.runFor(1);
+    const scan = scanValues(harness.textKv, { signal: abort.signal }).catch(() => undefined);
+    await harness.runFor(1);
     abort.abort();
-    await Promise.all([scan, store.runFor(40)]);
+    await Promise.all([scan, harness.runFor(40)]);
   }
-  await store.runUntilDone(scanValues(store.textKv, { timeoutMs: 1_000 }));
+  await harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 1_000 }));
 });
 
 test('nodes at their limit of concurrent backups still send their shards to each other', async () => {
-  await using store = await openThreeShards(5503);
+  await using harness = await openThreeShards(5503);
   const responseKinds: unknown[] = [];
   const connection = { alive: true, reply: ([kind]: Uint8Array) => void responseKinds.push(kind) };
   // Start eight backups, the limit, on each of nodes 1 and 2.
   for (let backupId = 1; backupId <= 16; backupId++)
-    store.sim
+    harness.sim
       .kvNode(1 + (backupId % 2))
       .service.handle(encodeBackupRequest({ backupId, node: 0, chunkIndex: 0 }), connection);
-  await store.runUntil(() => responseKinds.length === 16, 'the first part of each backup');
+  await harness.runUntil(() => responseKinds.length === 16, 'the first part of each backup');
   assert.deepEqual(responseKinds, Array(16).fill(FRAME.backupChunk));
 });
 
 test('a key expires on time while a slow cross-shard snapshot pauses writes', async () => {
-  await using store = await openThreeShards(5504);
-  const kv = localClientOn(store, 1);
-  await store.runUntilDone(kv.put('1t', '', { ttlMs: 200 }));
-  const scan = scanValues(localClientOn(store, 2));
-  await delaySnapshotStep(store, 'pin', 3, 1_400);
-  await store.runFor(1_100);
-  assert.equal(await store.runUntilDone(kv.get('1t')), undefined);
-  await store.runUntilDone(scan);
+  await using harness = await openThreeShards(5504);
+  const kv = localClientOn(harness, 1);
+  await harness.runUntilDone(kv.put('1t', '', { ttlMs: 200 }));
+  const scan = scanValues(localClientOn(harness, 2));
+  await delaySnapshotStep(harness, 'pin', 3, 1_400);
+  await harness.runFor(1_100);
+  assert.equal(await harness.runUntilDone(kv.get('1t')), undefined);
+  await harness.runUntilDone(scan);
 });
 
 test('the per-shard reads of one getMany do not count against each other in the client queue limit', async () => {
-  await using store = await openThreeShards(5505);
-  const client = await store.connect({ queueCommandsMax: 100 });
-  await store.runUntilDone(client.getMany(Array(100).fill(SHARD_KEYS).flat()));
+  await using harness = await openThreeShards(5505);
+  const client = await harness.connect({ queueCommandsMax: 100 });
+  await harness.runUntilDone(client.getMany(Array(100).fill(SHARD_KEYS).flat()));
 });
 
 test('a node takes cross-shard snapshots at a higher rate when no other node takes them', async () => {
-  await using store = await ShardedHarness.open({ seed: 5506, nodes: 5 });
+  await using harness = await ShardedHarness.open({ seed: 5506, nodes: 5 });
   const snapshotsPerNode = async (...nodes: number[]): Promise<number> => {
     let snapshots = 0;
     const loops = nodes.map((node) =>
-      repeatUntilStopped(store, () => scanValues(localClientOn(store, node)).then(() => snapshots++)),
+      repeatUntilStopped(harness, () => scanValues(localClientOn(harness, node)).then(() => snapshots++)),
     );
-    await store.runFor(3_000);
+    await harness.runFor(3_000);
     for (const stop of loops) await stop();
     return snapshots / nodes.length;
   };

@@ -36,8 +36,8 @@ import { FrameClient } from '../../support/simulated/simulation.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Returns the id of the n-th shard in key order, counting from 1. */
-const nthShardId = async (store: ShardedHarness, n: number): Promise<number> =>
-  (await store.fetchShards()).shards[n - 1]?.id ?? 0;
+const nthShardId = async (harness: ShardedHarness, n: number): Promise<number> =>
+  (await harness.fetchShards()).shards[n - 1]?.id ?? 0;
 
 /** Drops all Raft messages to and from `node`. Other messages are delivered. */
 function dropRaftMessages({ sim }: ShardedHarness, node: number): void {
@@ -48,229 +48,229 @@ function dropRaftMessages({ sim }: ShardedHarness, node: number): void {
 }
 
 /** Starts a snapshot scan and reads its first entry. Returns a function that reads the remaining values. */
-async function startScan(store: ShardedHarness, kv = store.textKv): Promise<() => Promise<string[]>> {
+async function startScan(harness: ShardedHarness, kv = harness.textKv): Promise<() => Promise<string[]>> {
   const scan = kv.scan({ snapshot: true })[Symbol.asyncIterator]();
-  await store.runUntilDone(scan.next());
+  await harness.runUntilDone(scan.next());
   const readRemaining = async (): Promise<string[]> => {
     const { done, value } = await scan.next();
     return done ? [] : [value.value, ...(await readRemaining())];
   };
-  return () => store.runUntilDone(readRemaining());
+  return () => harness.runUntilDone(readRemaining());
 }
 
 test('scans, backups and getMany return a point-in-time view while shards split and change leaders', async () => {
-  await using store = await openThreeShards(1911);
+  await using harness = await openThreeShards(1911);
   const reads = [
-    () => scanValues(localClientOn(store, 1)),
-    async () => (await scanValues(localClientOn(store, 2), { reverse: true, consistency: 'stale' })).reverse(),
-    () => getManyValues(store.textKv),
-    () => backupValues(store),
+    () => scanValues(localClientOn(harness, 1)),
+    async () => (await scanValues(localClientOn(harness, 2), { reverse: true, consistency: 'stale' })).reverse(),
+    () => getManyValues(harness.textKv),
+    () => backupValues(harness),
   ];
-  const writer = repeatUntilStopped(store, () => incrementInOrder(store.textKv));
-  const readers = reads.map((read) => repeatUntilStopped(store, () => read().then(assertPointInTime)));
+  const writer = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
+  const readers = reads.map((read) => repeatUntilStopped(harness, () => read().then(assertPointInTime)));
   for (const key of ['15', '25', '35']) {
-    await store.runUntilDone(store.cluster.split(key));
-    await store.runUntilDone(store.cluster.lead(1 + store.randomInt(3), { shard: await nthShardId(store, 3) }));
-    await store.runFor(150);
+    await harness.runUntilDone(harness.cluster.split(key));
+    await harness.runUntilDone(harness.cluster.lead(1 + harness.randomInt(3), { shard: await nthShardId(harness, 3) }));
+    await harness.runFor(150);
   }
   for (const stop of [writer, ...readers]) assert.ok((await stop()) > 2);
-  await store.runUntil(() => countReadSnapshots(store) === 0, 'all read snapshots to be released', 100);
+  await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 100);
 });
 
 test('until all shards are pinned, a pinned shard serves reads but exposes no new write, even to watchers or followers', async () => {
-  await using store = await openThreeShards(1912);
-  const changes = store.textKv.watch({ prefix: '2' })[Symbol.asyncIterator]();
-  const dependentWrite = changes.next().then(() => store.textKv.put('3', 'effect'));
-  await store.runFor(100);
-  const scan = scanValues(localClientOn(store, 1));
-  await delaySnapshotStep(store, 'pin', 3, 500);
-  const put = store.textKv.put('2', 'cause');
-  await store.runFor(200);
-  assert.equal(await store.runUntilDone(store.textKv.get('2')), '0');
-  assert.equal(await store.runUntilDone(localClientOn(store, 3).get('2', { consistency: 'stale' })), '0');
-  assert.deepEqual(await store.runUntilDone(scan), ['0', '0', '0']);
-  await store.runUntilDone(Promise.all([put, dependentWrite, changes.return?.()]));
+  await using harness = await openThreeShards(1912);
+  const changes = harness.textKv.watch({ prefix: '2' })[Symbol.asyncIterator]();
+  const dependentWrite = changes.next().then(() => harness.textKv.put('3', 'effect'));
+  await harness.runFor(100);
+  const scan = scanValues(localClientOn(harness, 1));
+  await delaySnapshotStep(harness, 'pin', 3, 500);
+  const put = harness.textKv.put('2', 'cause');
+  await harness.runFor(200);
+  assert.equal(await harness.runUntilDone(harness.textKv.get('2')), '0');
+  assert.equal(await harness.runUntilDone(localClientOn(harness, 3).get('2', { consistency: 'stale' })), '0');
+  assert.deepEqual(await harness.runUntilDone(scan), ['0', '0', '0']);
+  await harness.runUntilDone(Promise.all([put, dependentWrite, changes.return?.()]));
 });
 
 test('a cross-shard snapshot is retried if a shard leader is deposed after its pin without noticing', async () => {
-  await using store = await openThreeShards(1913);
-  const [shard, kv] = [await nthShardId(store, 2), localClientOn(store, 3)];
-  const scan = scanValues(localClientOn(store, 2), { gte: '2' });
-  await delaySnapshotStep(store, 'pin', 3, 300);
-  dropRaftMessages(store, 2);
+  await using harness = await openThreeShards(1913);
+  const [shard, kv] = [await nthShardId(harness, 2), localClientOn(harness, 3)];
+  const scan = scanValues(localClientOn(harness, 2), { gte: '2' });
+  await delaySnapshotStep(harness, 'pin', 3, 300);
+  dropRaftMessages(harness, 2);
   for (const id of [1, 3]) {
-    const replica = replicaOn(store.sim, id, shard);
+    const replica = replicaOn(harness.sim, id, shard);
     replica?.raft.onUnreachable(replica.raft.leader); // Starts an election without waiting for the timeout.
     replica?.schedule();
   }
-  await store.runFor(100);
-  await store.runUntilDone(kv.put('2', 'cause'));
-  await store.runUntilDone(kv.put('3', 'effect'));
-  await store.runFor(300);
-  store.sim.hub.faultModel = null;
-  assert.deepEqual(await store.runUntilDone(scan), ['cause', 'effect']);
+  await harness.runFor(100);
+  await harness.runUntilDone(kv.put('2', 'cause'));
+  await harness.runUntilDone(kv.put('3', 'effect'));
+  await harness.runFor(300);
+  harness.sim.hub.faultModel = null;
+  assert.deepEqual(await harness.runUntilDone(scan), ['cause', 'effect']);
 });
 
 test('a cross-shard snapshot is retried if a leader writes after its pin during a leadership transfer', async () => {
   const options = { electionTimeoutMs: 500 };
-  await using store = await openThreeShards(1921, { options });
-  const shard = await nthShardId(store, 2);
-  const kv = localClientOn(store, 2);
+  await using harness = await openThreeShards(1921, { options });
+  const shard = await nthShardId(harness, 2);
+  const kv = localClientOn(harness, 2);
   const scan = scanValues(kv, { gte: '2' });
-  await delaySnapshotStep(store, 'pin', 3, 900);
+  await delaySnapshotStep(harness, 'pin', 3, 900);
   const put = kv.put('2', 'cause');
-  await store.runFor(10);
-  dropRaftMessages(store, 1);
-  const replica = replicaOn(store.sim, 2, shard);
+  await harness.runFor(10);
+  dropRaftMessages(harness, 1);
+  const replica = replicaOn(harness.sim, 2, shard);
   assert.ok(replica?.raft.transferLeadershipTo(replicaOnNode(replica.conf, 1)));
   replica?.schedule();
-  await store.runUntilDone(put);
-  await store.runUntilDone(kv.put('3', 'effect'));
-  assert.deepEqual(await store.runUntilDone(scan), ['cause', 'effect']);
+  await harness.runUntilDone(put);
+  await harness.runUntilDone(kv.put('3', 'effect'));
+  assert.deepEqual(await harness.runUntilDone(scan), ['cause', 'effect']);
 });
 
 test('a cross-shard snapshot is retried if a shard splits before its pin', async () => {
-  await using store = await openThreeShards(1914);
-  await store.runUntilDone(store.textKv.put('27', 'split off'));
+  await using harness = await openThreeShards(1914);
+  await harness.runUntilDone(harness.textKv.put('27', 'split off'));
   // The callback makes the backup retry whenever a leader is unavailable.
-  const backup = buffer(store.sim.kvNode(1).service.backup(() => true));
-  await delaySnapshotStep(store, 'drain', 3, 1_000);
-  await store.runUntilDone(store.cluster.split('25'));
-  assert.equal(readBackupEntries(await store.runUntilDone(backup)).get('27')?.value, 'split off');
+  const backup = buffer(harness.sim.kvNode(1).service.backup(() => true));
+  await delaySnapshotStep(harness, 'drain', 3, 1_000);
+  await harness.runUntilDone(harness.cluster.split('25'));
+  assert.equal(readBackupEntries(await harness.runUntilDone(backup)).get('27')?.value, 'split off');
 });
 
 test('scans, backups and getMany never see a partially applied cross-shard transaction', async () => {
-  await using store = await openThreeShards(1922);
-  const transfers = store.sim.ids.map((node) => {
-    const kv = localClientOn(store, node);
-    return repeatUntilStopped(store, () =>
+  await using harness = await openThreeShards(1922);
+  const transfers = harness.sim.ids.map((node) => {
+    const kv = localClientOn(harness, node);
+    return repeatUntilStopped(harness, () =>
       kv.transact([
         { increment: `${node}`, by: node },
         { increment: `${(node % 3) + 1}`, by: -node },
       ]),
     );
   });
-  const [node2Client, node3Client] = [localClientOn(store, 2), localClientOn(store, 3)];
+  const [node2Client, node3Client] = [localClientOn(harness, 2), localClientOn(harness, 3)];
   const reads = [
     () => scanValues(node2Client, { consistency: 'stale' }),
-    () => backupValues(store),
+    () => backupValues(harness),
     async () => (await node3Client.getMany(SHARD_KEYS, { consistency: 'stale' })).map((entry) => entry?.value),
   ];
   const sumOf = (values: readonly unknown[]): number => values.map(Number).reduce((a, b) => a + b);
-  const readers = reads.map((read) => repeatUntilStopped(store, async () => assert.equal(sumOf(await read()), 0)));
-  await store.runFor(1_000);
+  const readers = reads.map((read) => repeatUntilStopped(harness, async () => assert.equal(sumOf(await read()), 0)));
+  await harness.runFor(1_000);
   for (const stop of [...readers, ...transfers]) assert.ok((await stop()) > 5);
 });
 
 test('a snapshot scan of keys locked for an unavailable coordinator times out without pausing any writes', async () => {
-  await using store = await openThreeShards(1923, { nodes: 5 });
-  const coordinator = await nthShardId(store, 3);
-  await store.runUntilDone(store.cluster.move(coordinator, [3, 4, 5]));
+  await using harness = await openThreeShards(1923, { nodes: 5 });
+  const coordinator = await nthShardId(harness, 3);
+  await harness.runUntilDone(harness.cluster.move(coordinator, [3, 4, 5]));
   const putBoth = (value: string) =>
-    store.textKv.transact([
+    harness.textKv.transact([
       { put: '2', value },
       { put: '3', value },
     ]);
-  await store.runUntilDone(putBoth('before'));
-  await store.runFor(200);
-  await store.crash(4, 5);
+  await harness.runUntilDone(putBoth('before'));
+  await harness.runFor(200);
+  await harness.crash(4, 5);
   const blockedTransaction = putBoth('after');
-  await store.runFor(200);
-  const snapshotCount = countSnapshotSteps(store, 'drain');
+  await harness.runFor(200);
+  const snapshotCount = countSnapshotSteps(harness, 'drain');
   await assert.rejects(
-    store.runUntilDone(scanValues(store.textKv, { lt: '3', timeoutMs: 4_000 })),
+    harness.runUntilDone(scanValues(harness.textKv, { lt: '3', timeoutMs: 4_000 })),
     goldenError('scan blocked by a transaction with a dead shard', 'ERAFT_READ_TIMEOUT', { mask: maskNumbers }),
   );
   assert.equal(snapshotCount(), 0);
-  await store.start(4, 5);
-  await store.runUntilDone(blockedTransaction);
-  assert.deepEqual(await store.runUntilDone(scanValues(store.textKv)), ['0', 'after', 'after']);
+  await harness.start(4, 5);
+  await harness.runUntilDone(blockedTransaction);
+  assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv)), ['0', 'after', 'after']);
 });
 
 test('when a node is partitioned while it takes a cross-shard snapshot, writes resume within two seconds', async () => {
-  await using store = await openThreeShards(1915);
-  const kv = localClientOn(store, 2);
-  scanValues(localClientOn(store, 1), { timeoutMs: 500 }).catch(() => undefined);
-  await delaySnapshotStep(store, 'pin', 3, 100);
-  store.sim.hub.partition([1], [2, 3]);
-  await store.runUntilDone(kv.put('2', 'goes on', { timeoutMs: 2_000 }));
-  await store.runUntil(() => countReadSnapshots(store) === 0, 'all read snapshots to be released', 2_000);
+  await using harness = await openThreeShards(1915);
+  const kv = localClientOn(harness, 2);
+  scanValues(localClientOn(harness, 1), { timeoutMs: 500 }).catch(() => undefined);
+  await delaySnapshotStep(harness, 'pin', 3, 100);
+  harness.sim.hub.partition([1], [2, 3]);
+  await harness.runUntilDone(kv.put('2', 'goes on', { timeoutMs: 2_000 }));
+  await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 2_000);
 });
 
 test('a cross-shard snapshot step sent by a client is rejected', async () => {
-  await using store = await openThreeShards(1916);
-  const group = await nthShardId(store, 1);
+  await using harness = await openThreeShards(1916);
+  const group = await nthShardId(harness, 1);
   const frame = encodeCrossShardSnapshotRequest(
     { type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] },
     group,
   );
   for (const node of [1, 2])
-    assert.equal(errorCodeOrKind(new FrameClient(store.sim).call(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
+    assert.equal(errorCodeOrKind(new FrameClient(harness.sim).call(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });
 
 test('a snapshot scan of an unavailable shard names it in the error, and does not pause writes on other shards', async () => {
-  await using store = await openThreeShards(1917, { nodes: 5 });
-  const unavailableShard = await nthShardId(store, 3);
-  await store.runUntilDone(store.cluster.move(unavailableShard, [3, 4, 5]));
-  await store.crash(4, 5);
-  const snapshotCount = countSnapshotSteps(store, 'drain');
+  await using harness = await openThreeShards(1917, { nodes: 5 });
+  const unavailableShard = await nthShardId(harness, 3);
+  await harness.runUntilDone(harness.cluster.move(unavailableShard, [3, 4, 5]));
+  await harness.crash(4, 5);
+  const snapshotCount = countSnapshotSteps(harness, 'drain');
   const namesUnavailableShard = goldenError('scan of a dead shard', 'ERAFT_READ_TIMEOUT', {
     mentions: [unavailableShard],
     mask: maskNumbers,
   });
-  await assert.rejects(store.runUntilDone(scanValues(store.textKv, { timeoutMs: 4_000 })), namesUnavailableShard);
+  await assert.rejects(harness.runUntilDone(scanValues(harness.textKv, { timeoutMs: 4_000 })), namesUnavailableShard);
   assert.equal(snapshotCount(), 0);
-  assert.deepEqual(await store.runUntilDone(scanValues(store.textKv, { lt: '3' })), ['0', '0']);
+  assert.deepEqual(await harness.runUntilDone(scanValues(harness.textKv, { lt: '3' })), ['0', '0']);
 });
 
 test('a cross-shard snapshot is unaffected by later splits, moves and expiry, and excludes keys that expired before it', async () => {
-  await using store = await openThreeShards(1918, { nodes: 4 });
-  const { textKv, cluster } = store;
-  await store.runUntilDone(
+  await using harness = await openThreeShards(1918, { nodes: 4 });
+  const { textKv, cluster } = harness;
+  await harness.runUntilDone(
     Promise.all([textKv.put('3a', 'over', { ttlMs: 20 }), textKv.put('3b', 'lives', { ttlMs: 900 })]),
   );
-  await store.runFor(20);
-  const readRemaining = await startScan(store, localClientOn(store, 1));
-  const backup = store.sim.kvNode(1).service.backup(() => true);
-  const parts = [(await store.runUntilDone(backup.next())).value ?? Buffer.of()];
-  await store.runUntilDone(incrementInOrder(textKv));
-  await store.runUntilDone(cluster.move(await nthShardId(store, 3), [1, 2, 4]));
-  await store.runUntilDone(cluster.split('25'));
-  store.sim.run(PIN_TIMEOUT_MS + 5_000);
+  await harness.runFor(20);
+  const readRemaining = await startScan(harness, localClientOn(harness, 1));
+  const backup = harness.sim.kvNode(1).service.backup(() => true);
+  const parts = [(await harness.runUntilDone(backup.next())).value ?? Buffer.of()];
+  await harness.runUntilDone(incrementInOrder(textKv));
+  await harness.runUntilDone(cluster.move(await nthShardId(harness, 3), [1, 2, 4]));
+  await harness.runUntilDone(cluster.split('25'));
+  harness.sim.run(PIN_TIMEOUT_MS + 5_000);
   assert.deepEqual(await readRemaining(), ['0', '0', 'lives']);
-  const entries = readBackupEntries(Buffer.concat([...parts, await store.runUntilDone(buffer(backup))]));
+  const entries = readBackupEntries(Buffer.concat([...parts, await harness.runUntilDone(buffer(backup))]));
   assert.deepEqual([entries.get('2')?.value, entries.get('3')?.value], ['0', '0']);
-  await store.runUntilDone(cluster.move(await nthShardId(store, 4), [1, 2, 3]));
+  await harness.runUntilDone(cluster.move(await nthShardId(harness, 4), [1, 2, 3]));
 });
 
 test('a cross-shard snapshot is released when its client closes, or its coordinator or a participating node crashes', async () => {
-  await using store = await openThreeShards(1919);
-  const client = await store.connect();
-  await startScan(store, client.as('utf8', 'utf8'));
-  assert.equal(countReadSnapshots(store), 3);
-  await store.runUntilDone(client.close());
-  await store.runUntil(() => countReadSnapshots(store) === 0, 'all read snapshots to be released', 1_000);
-  const readRemaining = await startScan(store, localClientOn(store, 1));
-  await startScan(store, localClientOn(store, 3));
-  await store.crash(3);
+  await using harness = await openThreeShards(1919);
+  const client = await harness.connect();
+  await startScan(harness, client.as('utf8', 'utf8'));
+  assert.equal(countReadSnapshots(harness), 3);
+  await harness.runUntilDone(client.close());
+  await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 1_000);
+  const readRemaining = await startScan(harness, localClientOn(harness, 1));
+  await startScan(harness, localClientOn(harness, 3));
+  await harness.crash(3);
   await assert.rejects(readRemaining(), { code: 'ERAFT_SNAPSHOT_LOST' });
-  store.sim.run(PIN_TIMEOUT_MS + 1_000);
-  assert.equal(countReadSnapshots(store, [1, 2]), 0);
+  harness.sim.run(PIN_TIMEOUT_MS + 1_000);
+  assert.equal(countReadSnapshots(harness, [1, 2]), 0);
 });
 
 test('a snapshot of 100 shards counts as one read snapshot, and one client cannot use up the limit', async () => {
   const keys = Array.from({ length: 100 }, (_, i) => String.fromCharCode(0x100 + i));
   const options = { storage: { readSnapshotsMax: 4 } };
-  await using store = await ShardedHarness.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
-  await store.runUntilDone(Promise.all(keys.map((key) => store.textKv.put(key, key))));
-  const kv = localClientOn(store, 1);
-  const openScans = [await startScan(store, kv), await startScan(store, kv)];
-  await assert.rejects(store.runUntilDone(scanValues(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
+  await using harness = await ShardedHarness.open({ seed: 1920, nodes: 3, splits: keys.slice(1).join(''), options });
+  await harness.runUntilDone(Promise.all(keys.map((key) => harness.textKv.put(key, key))));
+  const kv = localClientOn(harness, 1);
+  const openScans = [await startScan(harness, kv), await startScan(harness, kv)];
+  await assert.rejects(harness.runUntilDone(scanValues(kv, { timeoutMs: 100 })), { code: 'ERAFT_OVERLOADED' });
   assert.deepEqual(
-    await store.runUntilDone(scanValues(localClientOn(store, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })),
+    await harness.runUntilDone(scanValues(localClientOn(harness, 1), { reverse: true, lt: keys[50] ?? '', limit: 2 })),
     [keys[49], keys[48]],
   );
-  assert.deepEqual(await store.runUntilDone(backupValues(store)), keys);
-  assert.deepEqual(await store.runUntilDone(getManyValues(kv, keys)), keys);
+  assert.deepEqual(await harness.runUntilDone(backupValues(harness)), keys);
+  assert.deepEqual(await harness.runUntilDone(getManyValues(kv, keys)), keys);
   for (const readRemaining of openScans) assert.deepEqual(await readRemaining(), keys.slice(1));
 });

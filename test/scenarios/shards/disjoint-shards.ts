@@ -16,12 +16,12 @@ export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
 const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 32;
 
 export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
-  const store = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
-  for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(store, key, nodes);
-  for (const key of '137') await store.runUntilDone(store.textKv.put(key, '0'));
-  await store.runUntilDone(store.textKv.transact([{ delete: '0' }, { delete: '9' }])); // Opens the client's session.
-  await waitForNoTransactions(store);
-  return store;
+  const harness = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
+  for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(harness, key, nodes);
+  for (const key of '137') await harness.runUntilDone(harness.textKv.put(key, '0'));
+  await harness.runUntilDone(harness.textKv.transact([{ delete: '0' }, { delete: '9' }])); // Opens the client's session.
+  await waitForNoTransactions(harness);
+  return harness;
 }
 
 type FrameMatcher = (from: number, frame: Uint8Array) => boolean;
@@ -55,23 +55,23 @@ export function delayMessages(
   return () => count;
 }
 
-export async function shardOf(store: ShardedHarness, key: string): Promise<{ id: number; leader: number }> {
-  const shard = (await store.fetchShards()).shards.findLast(({ start }) => Buffer.from(start).toString() <= key);
+export async function shardOf(harness: ShardedHarness, key: string): Promise<{ id: number; leader: number }> {
+  const shard = (await harness.fetchShards()).shards.findLast(({ start }) => Buffer.from(start).toString() <= key);
   return { id: shard?.id ?? 0, leader: shard?.leader ?? 0 };
 }
 
-export async function moveShard(store: ShardedHarness, key: string, nodes: number[]): Promise<void> {
-  await store.runUntilDone(store.cluster.move((await shardOf(store, key)).id, nodes));
-  await store.waitForStablePlacement();
+export async function moveShard(harness: ShardedHarness, key: string, nodes: number[]): Promise<void> {
+  await harness.runUntilDone(harness.cluster.move((await shardOf(harness, key)).id, nodes));
+  await harness.waitForStablePlacement();
 }
 
 /** Waits until no running node has any transaction locks or records. */
-export async function waitForNoTransactions(store: ShardedHarness): Promise<void> {
-  const { shards } = await store.fetchShards();
-  await store.runFor(200);
+export async function waitForNoTransactions(harness: ShardedHarness): Promise<void> {
+  const { shards } = await harness.fetchShards();
+  await harness.runFor(200);
   const transactionLocks = () =>
-    store.sim.nodes.flatMap((node) =>
+    harness.sim.nodes.flatMap((node) =>
       node.running ? shards.flatMap(({ id: group }) => node.storage?.stateMachine.transactionLocks(group) ?? []) : [],
     );
-  await store.runUntil(() => transactionLocks().length === 0, 'all transactions to be resolved', 10_000);
+  await harness.runUntil(() => transactionLocks().length === 0, 'all transactions to be resolved', 10_000);
 }

@@ -20,18 +20,18 @@ const OPTIONS = {
 };
 
 test('Challenge1Delete: after repeated moves, the cluster stores about three copies of each key', async () => {
-  await using store = await ShardedHarness.open({ seed: 4601, nodes: 6, options: OPTIONS });
-  const checker = new AppendChecker(store, ALL_KEYS);
+  await using harness = await ShardedHarness.open({ seed: 4601, nodes: 6, options: OPTIONS });
+  const checker = new AppendChecker(harness, ALL_KEYS);
   await checker.append(VALUE_BYTES);
-  const { shards } = await store.fetchShards();
+  const { shards } = await harness.fetchShards();
   for (const nodes of [
     [1, 2, 3],
     [4, 5, 6],
     [1, 2, 3],
   ]) {
-    for (const { id } of shards) await store.runUntilDone(store.cluster.move(id, nodes));
-    await store.runFor(1_500); // Removed replicas are deleted in the background.
-    const { nodes: nodeStatuses } = await store.runUntilDone(store.client.status());
+    for (const { id } of shards) await harness.runUntilDone(harness.cluster.move(id, nodes));
+    await harness.runFor(1_500); // Removed replicas are deleted in the background.
+    const { nodes: nodeStatuses } = await harness.runUntilDone(harness.client.status());
     const bytes = nodeStatuses.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
     const expectedBytes = REPLICAS * ALL_KEYS.length * VALUE_BYTES;
     assert.ok(
@@ -47,24 +47,25 @@ for (const crashedNodes of [[], [3]]) {
     const maxLogBytes = MiB;
     const limits = { maxLogBytes, trailingLogBytes: 64 * KiB };
     const storage = { segmentBytes: 256 * KiB, frameBytesMax: 64 * KiB, flushLogBytes: 16 * MiB };
-    await using store = await ShardedHarness.open({
+    await using harness = await ShardedHarness.open({
       seed: 4602,
       nodes: 3,
       splits: '123456789',
       options: { limits, storage },
     });
-    await store.crash(...crashedNodes);
+    await harness.crash(...crashedNodes);
     for (const key of DIGIT_KEYS) {
-      for (let i = 0; i < 20; i++) await store.runUntilDone(store.client.put(key, new Uint8Array(VALUE_BYTES).fill(i)));
-      await store.runFor(2_500);
-      const { logBytes } = store.sim.kvNode(1).metrics();
+      for (let i = 0; i < 20; i++)
+        await harness.runUntilDone(harness.client.put(key, new Uint8Array(VALUE_BYTES).fill(i)));
+      await harness.runFor(2_500);
+      const { logBytes } = harness.sim.kvNode(1).metrics();
       assert.ok(logBytes <= 2 * maxLogBytes, `${logBytes} bytes of log after shard ${key}`);
     }
-    await store.start(...crashedNodes);
-    await store.crash(1);
-    for (const key of DIGIT_KEYS) assert.equal((await store.runUntilDone(store.client.get(key)))?.[0], 19);
+    await harness.start(...crashedNodes);
+    await harness.crash(1);
+    for (const key of DIGIT_KEYS) assert.equal((await harness.runUntilDone(harness.client.get(key)))?.[0], 19);
     assert.equal(
-      store.sim.kvNode(3).metrics().snapshotsInstalled > 1,
+      harness.sim.kvNode(3).metrics().snapshotsInstalled > 1,
       crashedNodes.length > 0,
       'metrics must count the snapshots of all shards',
     );
@@ -73,14 +74,14 @@ for (const crashedNodes of [[], [3]]) {
 
 test('a split is rejected when the WAL has no capacity for another shard', async () => {
   const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
-  await using store = await ShardedHarness.open({
+  await using harness = await ShardedHarness.open({
     seed: 4603,
     nodes: 3,
     splits: 'abcdefghijklmno',
     options: { storage },
   });
   await assert.rejects(
-    store.runUntilDone(store.cluster.split('p')),
+    harness.runUntilDone(harness.cluster.split('p')),
     goldenError('too many shards on a node', 'ERAFT_BAD_REQUEST', { mentions: [16], mask: maskNumbers }),
   );
 });

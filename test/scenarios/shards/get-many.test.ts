@@ -19,38 +19,38 @@ import {
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 /** Runs a getMany whose per-shard reads are delivered one at a time. `before[i]` runs before read `i`. */
-async function interleavedGetMany(store: ShardedHarness, keys: string[], before: (() => Promise<unknown>)[]) {
-  const { service } = store.sim.kvNode(1);
+async function interleavedGetMany(harness: ShardedHarness, keys: string[], before: (() => Promise<unknown>)[]) {
+  const { service } = harness.sim.kvNode(1);
   let queue = Promise.resolve();
-  let events: typeof before = [];
-  const kv = localClientOn(store, 1, {
+  let pendingActions: typeof before = [];
+  const kv = localClientOn(harness, 1, {
     handle(frame, from) {
-      const event = frame[0] === FRAME.read ? events.shift() : undefined;
+      const action = frame[0] === FRAME.read ? pendingActions.shift() : undefined;
       const copy = new Uint8Array(frame);
       queue = queue.then(async () => {
-        await event?.();
-        await store.sleep(100);
+        await action?.();
+        await harness.sleep(100);
         service.handle(copy, from);
-        await store.sleep(20);
+        await harness.sleep(20);
       });
     },
   });
-  await store.runUntilDone(kv.get('1')); // Loads the shard map.
-  events = before;
-  return await store.runUntilDone(getManyValues(kv, keys));
+  await harness.runUntilDone(kv.get('1')); // Loads the shard map.
+  pendingActions = before;
+  return await harness.runUntilDone(getManyValues(kv, keys));
 }
 
 for (const isAbsent of [false, true]) {
   test(`double collect detects a key that changes and changes back to ${isAbsent ? 'absent' : 'present'} between rounds`, async () => {
-    await using store = await openThreeShards(1901);
-    const { textKv } = store;
+    await using harness = await openThreeShards(1901);
+    const { textKv } = harness;
     // At least one of the two keys holds the token at all times, but never the key that is being read.
     const moveToken = (from: string, to: string) => async () => {
       await textKv.put(to, 'token');
       await (isAbsent ? textKv.delete(from) : textKv.put(from, '0'));
     };
     const values = await interleavedGetMany(
-      store,
+      harness,
       ['1', '2'],
       [moveToken('1', '2'), moveToken('2', '1'), moveToken('1', '2'), moveToken('2', '1')],
     );
@@ -59,14 +59,14 @@ for (const isAbsent of [false, true]) {
 }
 
 test('getMany of unchanged or missing keys on busy shards needs no cross-shard snapshot, and keeps the key order', async () => {
-  await using store = await openThreeShards(1902);
-  const snapshotCount = countSnapshotSteps(store, 'drain');
+  await using harness = await openThreeShards(1902);
+  const snapshotCount = countSnapshotSteps(harness, 'drain');
   const writers = [...'123123'].map((shard) =>
-    repeatUntilStopped(store, () => store.textKv.put(`${shard}/${store.randomInt(99)}`, '')),
+    repeatUntilStopped(harness, () => harness.textKv.put(`${shard}/${harness.randomInt(99)}`, '')),
   );
-  for (const kv of [store.textKv, localClientOn(store, 2)]) {
+  for (const kv of [harness.textKv, localClientOn(harness, 2)]) {
     for (let i = 0; i < 10; i++)
-      assert.deepEqual(await store.runUntilDone(getManyValues(kv, ['3', '1x', '1', '2x', '3'])), [
+      assert.deepEqual(await harness.runUntilDone(getManyValues(kv, ['3', '1x', '1', '2x', '3'])), [
         '0',
         undefined,
         '0',
@@ -79,40 +79,40 @@ test('getMany of unchanged or missing keys on busy shards needs no cross-shard s
 });
 
 test('a repeated getMany takes one round if its keys are unchanged, and returns the new value if one changed', async () => {
-  await using store = await openThreeShards(1906);
+  await using harness = await openThreeShards(1906);
   let reads = 0;
-  const kv = localClientOn(store, 1, {
+  const kv = localClientOn(harness, 1, {
     handle(frame, from) {
       reads++;
-      store.sim.kvNode(1).service.handle(frame, from);
+      harness.sim.kvNode(1).service.handle(frame, from);
     },
   });
-  await store.runUntilDone(getManyValues(kv, ['1', '2x']));
+  await harness.runUntilDone(getManyValues(kv, ['1', '2x']));
   reads = 0;
   // One round is two reads, one per shard.
-  assert.deepEqual([await store.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
-  await store.runUntilDone(store.textKv.put('2x', 'new'));
-  assert.deepEqual([await store.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);
+  assert.deepEqual([await harness.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', undefined], 2]);
+  await harness.runUntilDone(harness.textKv.put('2x', 'new'));
+  assert.deepEqual([await harness.runUntilDone(getManyValues(kv, ['1', '2x'])), reads], [['0', 'new'], 6]);
 });
 
 test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and do not starve writes', async () => {
-  await using store = await openThreeShards(1903);
-  const snapshotCount = countSnapshotSteps(store, 'drain');
+  await using harness = await openThreeShards(1903);
+  const snapshotCount = countSnapshotSteps(harness, 'drain');
   const hotKeys = ['1h', '2h', '3h'];
   const hotWriters = [...hotKeys, ...hotKeys, ...hotKeys].map((key) =>
-    repeatUntilStopped(store, () => store.textKv.increment(key)),
+    repeatUntilStopped(harness, () => harness.textKv.increment(key)),
   );
-  const stopBaselineWriter = repeatUntilStopped(store, () => incrementInOrder(store.textKv));
-  await store.runFor(300);
+  const stopBaselineWriter = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
+  await harness.runFor(300);
   const baselineWrites = await stopBaselineWriter();
-  const stopConcurrentWriter = repeatUntilStopped(store, () => incrementInOrder(store.textKv));
-  const clients = store.sim.ids.map((node) => localClientOn(store, node));
+  const stopConcurrentWriter = repeatUntilStopped(harness, () => incrementInOrder(harness.textKv));
+  const clients = harness.sim.ids.map((node) => localClientOn(harness, node));
   const readers = Array.from({ length: 1_000 }, (_, i) =>
-    repeatUntilStopped(store, () =>
-      getManyValues(clients[i % 3] ?? store.textKv, [...SHARD_KEYS, ...hotKeys]).then(assertPointInTime),
+    repeatUntilStopped(harness, () =>
+      getManyValues(clients[i % 3] ?? harness.textKv, [...SHARD_KEYS, ...hotKeys]).then(assertPointInTime),
     ),
   );
-  await store.runFor(300);
+  await harness.runFor(300);
   const [concurrentWrites = 0, ...reads] = await Promise.all([stopConcurrentWriter, ...readers].map((stop) => stop()));
   for (const stop of hotWriters) await stop();
   assert.ok(
@@ -120,27 +120,27 @@ test('1,000 concurrent getMany calls on hot keys share cross-shard snapshots and
     `${Math.min(...reads)} reads; ${concurrentWrites} of ${baselineWrites} writes`,
   );
   assert.ok(snapshotCount() > 0 && snapshotCount() < 100, `${snapshotCount()} cross-shard snapshots`);
-  await store.runUntil(() => countReadSnapshots(store) === 0, 'all read snapshots to be released', 100);
+  await harness.runUntil(() => countReadSnapshots(harness) === 0, 'all read snapshots to be released', 100);
 });
 
 test('a partitioned node serves a stale getMany within one shard, but times out on a cross-shard one', async () => {
-  await using store = await openThreeShards(1904);
-  const kv = localClientOn(store, 1);
-  await store.runUntilDone(getManyValues(kv));
-  await store.runFor(200);
-  store.sim.hub.partition([1], [2, 3]);
+  await using harness = await openThreeShards(1904);
+  const kv = localClientOn(harness, 1);
+  await harness.runUntilDone(getManyValues(kv));
+  await harness.runFor(200);
+  harness.sim.hub.partition([1], [2, 3]);
   const options = { consistency: 'stale', timeoutMs: 500 } as const;
-  assert.equal((await store.runUntilDone(kv.getMany(['2', '2x'], options)))[0]?.value, '0');
-  await assert.rejects(store.runUntilDone(kv.getMany(SHARD_KEYS, options)), { code: 'ERAFT_READ_TIMEOUT' });
+  assert.equal((await harness.runUntilDone(kv.getMany(['2', '2x'], options)))[0]?.value, '0');
+  await assert.rejects(harness.runUntilDone(kv.getMany(SHARD_KEYS, options)), { code: 'ERAFT_READ_TIMEOUT' });
 });
 
 test('a cross-shard getMany enforces the same limits and abort signal as a single-shard one', async () => {
-  await using store = await openThreeShards(1905);
-  const { textKv } = store;
-  const assertRejected = (call: Promise<unknown>, code: string) => assert.rejects(store.runUntilDone(call), { code });
+  await using harness = await openThreeShards(1905);
+  const { textKv } = harness;
+  const assertRejected = (call: Promise<unknown>, code: string) => assert.rejects(harness.runUntilDone(call), { code });
   await assertRejected(textKv.getMany(['3', '']), 'ERAFT_KEY_EMPTY');
   await assertRejected(textKv.getMany(Array(6_000).fill(SHARD_KEYS).flat()), 'ERAFT_BATCH_TOO_LARGE');
-  for (const key of SHARD_KEYS) await store.runUntilDone(textKv.put(key, 'x'.repeat(10_000)));
+  for (const key of SHARD_KEYS) await harness.runUntilDone(textKv.put(key, 'x'.repeat(10_000)));
   await assertRejected(textKv.getMany(Array(200).fill(SHARD_KEYS).flat()), 'ERAFT_FRAME_TOO_LARGE');
   const abortController = new AbortController();
   const call = textKv.getMany(SHARD_KEYS, { signal: abortController.signal });
@@ -149,12 +149,12 @@ test('a cross-shard getMany enforces the same limits and abort signal as a singl
 });
 
 test('getMany succeeds when it spans more shards than inflightBatchesMax', async () => {
-  await using store = await openThreeShards(1907, { options: { inflightBatchesMax: 1 } });
-  assert.equal((await store.runUntilDone(store.textKv.getMany(SHARD_KEYS, { timeoutMs: 500 }))).length, 3);
+  await using harness = await openThreeShards(1907, { options: { inflightBatchesMax: 1 } });
+  assert.equal((await harness.runUntilDone(harness.textKv.getMany(SHARD_KEYS, { timeoutMs: 500 }))).length, 3);
 });
 
 test('getMany succeeds when it has more keys than queueCommandsMax', async () => {
-  await using store = await openThreeShards(1908);
-  const kv = (await store.connect({ queueCommandsMax: 2 })).as('utf8', 'utf8');
-  assert.deepEqual(await store.runUntilDone(getManyValues(kv)), ['0', '0', '0']);
+  await using harness = await openThreeShards(1908);
+  const kv = (await harness.connect({ queueCommandsMax: 2 })).as('utf8', 'utf8');
+  assert.deepEqual(await harness.runUntilDone(getManyValues(kv)), ['0', '0', '0']);
 });

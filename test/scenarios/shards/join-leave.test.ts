@@ -14,53 +14,53 @@ import { SMALL_LOG } from './small-log.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('JoinLeave: no data is lost when three nodes join and the original three leave', async () => {
-  await using store = await ShardedHarness.open({ seed: 4211, nodes: 3 });
-  const checker = new AppendChecker(store);
+  await using harness = await ShardedHarness.open({ seed: 4211, nodes: 3 });
+  const checker = new AppendChecker(harness);
   await checker.append();
-  for (let i = 0; i < 3; i++) await store.addNode();
-  await store.waitForStablePlacement();
+  for (let i = 0; i < 3; i++) await harness.addNode();
+  await harness.waitForStablePlacement();
   await checker.checkAndAppend();
-  await store.removeNodes(1, 2, 3);
+  await harness.removeNodes(1, 2, 3);
   await checker.checkAndAppend();
   await checker.check();
-  for (const { nodes } of (await store.waitForStablePlacement()).shards) assert.deepEqual(nodes, [4, 5, 6]);
+  for (const { nodes } of (await harness.waitForStablePlacement()).shards) assert.deepEqual(nodes, [4, 5, 6]);
 });
 
 test('Snapshot: no data is lost when nodes join and leave with log compaction, and all nodes then crash', async () => {
-  await using store = await ShardedHarness.open({ seed: 4212, nodes: 3, options: SMALL_LOG });
+  await using harness = await ShardedHarness.open({ seed: 4212, nodes: 3, options: SMALL_LOG });
   const checker = new AppendChecker(
-    store,
+    harness,
     DIGIT_KEYS.flatMap((key) => [key, `${key}a`, `${key}b`]),
   );
   for (let i = 0; i < 10; i++) await checker.append(1_000);
-  for (let i = 0; i < 3; i++) await store.addNode();
-  await store.waitForStablePlacement();
+  for (let i = 0; i < 3; i++) await harness.addNode();
+  await harness.waitForStablePlacement();
   await checker.checkAndAppend();
-  await store.removeNodes(1, 2);
+  await harness.removeNodes(1, 2);
   await checker.checkAndAppend();
-  await store.runFor(1_000);
+  await harness.runFor(1_000);
   const remaining = [3, 4, 5, 6];
   const compacted = remaining
-    .flatMap((id) => store.sim.node(id).multiRaft?.replicas ?? [])
+    .flatMap((id) => harness.sim.node(id).multiRaft?.replicas ?? [])
     .filter(({ raft }) => raft.firstIndex > 1);
   assert.ok(compacted.length > 10, `only ${compacted.length} logs were compacted`);
-  await store.crash(...remaining);
-  await store.start(...remaining);
+  await harness.crash(...remaining);
+  await harness.start(...remaining);
   await checker.checkAndAppend();
   await checker.check();
 });
 
 test('a node that joins at the address of a crashed learner does not evict it while the learner has replicas', async () => {
-  await using store = await ShardedHarness.open({ seed: 4213, nodes: 3 });
-  const learner = await store.addNode();
-  assert.ok((await store.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
-  const { peerAddress: address = '' } = (await store.runUntilDone(store.cluster.nodes())).at(-1) ?? {};
-  await store.crash(learner);
-  await store.runFor(2_000);
+  await using harness = await ShardedHarness.open({ seed: 4213, nodes: 3 });
+  const learner = await harness.addNode();
+  assert.ok((await harness.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
+  const { peerAddress: address = '' } = (await harness.runUntilDone(harness.cluster.nodes())).at(-1) ?? {};
+  await harness.crash(learner);
+  await harness.runFor(2_000);
   /** Joins a node with a new data directory id at the learner's address. Returns the ids of all nodes. */
   const joinAs = async (directoryId: string): Promise<number[]> => {
-    const { nodes } = await store.runUntilDone(
-      store.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),
+    const { nodes } = await harness.runUntilDone(
+      harness.cluster.join({ directoryId: directoryId.repeat(16), address, ...toBuildInfo(BUILD) }),
     );
     return nodes.map(({ id }) => id);
   };
@@ -69,32 +69,32 @@ test('a node that joins at the address of a crashed learner does not evict it wh
 });
 
 test('a node removal that would leave no quorum fails and moves no replica', async () => {
-  await using store = await ShardedHarness.open({ seed: 4214, nodes: 5 });
-  await store.crash(4, 5);
-  await store.runFor(5_000);
+  await using harness = await ShardedHarness.open({ seed: 4214, nodes: 5 });
+  await harness.crash(4, 5);
+  await harness.runFor(5_000);
   const replicasOnNode3 = async (): Promise<number> =>
-    (await store.fetchShards()).shards.filter(({ nodes }) => nodes.includes(3)).length;
+    (await harness.fetchShards()).shards.filter(({ nodes }) => nodes.includes(3)).length;
   const before = await replicasOnNode3();
   await assert.rejects(
-    store.runUntilDone(store.cluster.remove(3, { timeoutMs: 6_000 })),
+    harness.runUntilDone(harness.cluster.remove(3, { timeoutMs: 6_000 })),
     goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
   );
   assert.equal(await replicasOnNode3(), before);
 });
 
 test('releasing a placement override cancels a move to a crashed node', async () => {
-  await using store = await ShardedHarness.open({ seed: 4215, nodes: 4, splits: '5' });
-  const { id, nodes } = (await store.fetchShards()).shards[0] ?? assert.fail();
-  const crashedNode = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
-  const moving = store.cluster.move(id, [crashedNode, ...nodes.slice(1)], { timeoutMs: 4_000 });
-  await store.runUntil(
-    () => store.sim.node(crashedNode).multiRaft?.shardMap.find(id)?.learners.length === 1,
+  await using harness = await ShardedHarness.open({ seed: 4215, nodes: 4, splits: '5' });
+  const { id, nodes } = (await harness.fetchShards()).shards[0] ?? assert.fail();
+  const crashedNode = harness.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
+  const moving = harness.cluster.move(id, [crashedNode, ...nodes.slice(1)], { timeoutMs: 4_000 });
+  await harness.runUntil(
+    () => harness.sim.node(crashedNode).multiRaft?.shardMap.find(id)?.learners.length === 1,
     'the move to start',
   );
-  await store.crash(crashedNode);
-  await assert.rejects(store.runUntilDone(moving));
-  assert.deepEqual((await store.fetchShards()).shards[0]?.learners, [crashedNode]);
-  await store.runUntilDone(store.cluster.release(id));
-  await store.runFor(3_000);
-  assert.deepEqual((await store.fetchShards()).shards[0]?.learners, []);
+  await harness.crash(crashedNode);
+  await assert.rejects(harness.runUntilDone(moving));
+  assert.deepEqual((await harness.fetchShards()).shards[0]?.learners, [crashedNode]);
+  await harness.runUntilDone(harness.cluster.release(id));
+  await harness.runFor(3_000);
+  assert.deepEqual((await harness.fetchShards()).shards[0]?.learners, []);
 });

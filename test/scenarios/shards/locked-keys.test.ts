@@ -38,110 +38,113 @@ const putAll = (kv: TextClient, keys: string, value: string, timeoutMs = 5_000) 
  * Opens a cluster in which key 1 is locked for a crashed coordinator. Key 0 is in the same shard, and key 3 is in
  * another, healthy shard. If `knowsSplit` is false, the client has not yet learned of the split that separates them.
  */
-async function openWithLockedKey(seed: number, knowsSplit = true): Promise<{ store: ShardedHarness; kv: TextClient }> {
-  const store = await openDisjointShards(seed);
-  const kv = (await store.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
-  await store.runUntilDone(kv.put('0', 'x'));
-  await store.runUntilDone(store.cluster.split('2'));
-  await moveShard(store, '3', PARTICIPANT.nodes);
-  if (knowsSplit) await store.runUntilDone(kv.put('3', 'x'));
-  delayMessages(store, [isTxnStep(COMMAND.resolve)], []); // Drop the message that would unlock key 1.
-  await store.runUntilDone(putAll(store.textKv, '17', 'lent'));
-  await store.crash(...COORDINATOR.nodes);
-  await store.runFor(3_000);
-  return { store, kv };
+async function openWithLockedKey(
+  seed: number,
+  knowsSplit = true,
+): Promise<{ harness: ShardedHarness; kv: TextClient }> {
+  const harness = await openDisjointShards(seed);
+  const kv = (await harness.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
+  await harness.runUntilDone(kv.put('0', 'x'));
+  await harness.runUntilDone(harness.cluster.split('2'));
+  await moveShard(harness, '3', PARTICIPANT.nodes);
+  if (knowsSplit) await harness.runUntilDone(kv.put('3', 'x'));
+  delayMessages(harness, [isTxnStep(COMMAND.resolve)], []); // Drop the message that would unlock key 1.
+  await harness.runUntilDone(putAll(harness.textKv, '17', 'lent'));
+  await harness.crash(...COORDINATOR.nodes);
+  await harness.runFor(3_000);
+  return { harness, kv };
 }
 
-async function assertOtherKeysWritable(store: ShardedHarness, kv: TextClient): Promise<void> {
+async function assertOtherKeysWritable(harness: ShardedHarness, kv: TextClient): Promise<void> {
   for (const value of 'abc') {
-    await store.runUntilDone(kv.put('0', value, { timeoutMs: 2_000 }));
-    await store.runUntilDone(putAll(kv, '03', value, 2_000));
+    await harness.runUntilDone(kv.put('0', value, { timeoutMs: 2_000 }));
+    await harness.runUntilDone(putAll(kv, '03', value, 2_000));
   }
 }
 
 test('a put to a locked key with an unknown outcome blocks no other key, and is not overtaken by a later write', async () => {
-  const { store, kv } = await openWithLockedKey(5301);
-  await using _ = store;
+  const { harness, kv } = await openWithLockedKey(5301);
+  await using _ = harness;
   const first = outcomeOf(kv.put('1', 'first', { timeoutMs: 1_000 }));
-  await store.runFor(100);
-  store.resetConnections(SECOND_CLIENT);
-  await store.runFor(100);
+  await harness.runFor(100);
+  harness.resetConnections(SECOND_CLIENT);
+  await harness.runFor(100);
   const otherKeyPut = kv.put('0', 'behind');
-  assert.equal(await store.runUntilDone(first), 'unknown');
-  await store.runUntilDone(otherKeyPut);
+  assert.equal(await harness.runUntilDone(first), 'unknown');
+  await harness.runUntilDone(otherKeyPut);
   const second = kv.append('1', ', second', { timeoutMs: 60_000 });
-  await assertOtherKeysWritable(store, kv);
-  await store.start(...COORDINATOR.nodes);
-  await store.runUntilDone(second);
-  await store.runFor(3_000);
-  assert.equal(await store.runUntilDone(kv.get('1')), 'first, second');
+  await assertOtherKeysWritable(harness, kv);
+  await harness.start(...COORDINATOR.nodes);
+  await harness.runUntilDone(second);
+  await harness.runFor(3_000);
+  assert.equal(await harness.runUntilDone(kv.get('1')), 'first, second');
 });
 
 test('a put to a locked key blocks no other key when its client learns of a split while it waits', async () => {
-  const { store, kv } = await openWithLockedKey(11, false);
-  await using _ = store;
-  await store.runUntilDone(kv.status());
+  const { harness, kv } = await openWithLockedKey(11, false);
+  await using _ = harness;
+  await harness.runUntilDone(kv.status());
   void outcomeOf(kv.put('1', 'a', { timeoutMs: 60_000 }));
-  store.sim.time.at(store.sim.time.now() + 0.1, () => store.resetConnections(SECOND_CLIENT));
-  await store.runFor(100);
-  await store.runUntilDone(kv.put('3', 'y'));
-  await assertOtherKeysWritable(store, kv);
+  harness.sim.time.at(harness.sim.time.now() + 0.1, () => harness.resetConnections(SECOND_CLIENT));
+  await harness.runFor(100);
+  await harness.runUntilDone(kv.put('3', 'y'));
+  await assertOtherKeysWritable(harness, kv);
 });
 
 test('puts to a locked key that time out block no other key', async () => {
-  const { store, kv } = await openWithLockedKey(5302);
-  await using _ = store;
+  const { harness, kv } = await openWithLockedKey(5302);
+  await using _ = harness;
   for (let i = 0; i < 5; i++) {
-    assert.notEqual(await store.runUntilDone(outcomeOf(kv.put('1', 'b', { timeoutMs: 200 }))), 'done');
-    await store.runFor(100);
+    assert.notEqual(await harness.runUntilDone(outcomeOf(kv.put('1', 'b', { timeoutMs: 200 }))), 'done');
+    await harness.runFor(100);
   }
-  await assertOtherKeysWritable(store, kv);
+  await assertOtherKeysWritable(harness, kv);
 });
 
 test('a deleteRange that includes a locked key blocks only the keys in its range', async () => {
-  const { store, kv } = await openWithLockedKey(5303);
-  await using _ = store;
+  const { harness, kv } = await openWithLockedKey(5303);
+  await using _ = harness;
   const deleted = kv.deleteRange({ prefix: '1', timeoutMs: 60_000 });
   const laterPut = kv.put('1a', 'later', { timeoutMs: 60_000 });
-  await assertOtherKeysWritable(store, kv);
-  await store.start(...COORDINATOR.nodes);
-  assert.equal((await store.runUntilDone(deleted)).count, 1);
-  await store.runUntilDone(laterPut);
+  await assertOtherKeysWritable(harness, kv);
+  await harness.start(...COORDINATOR.nodes);
+  assert.equal((await harness.runUntilDone(deleted)).count, 1);
+  await harness.runUntilDone(laterPut);
   assert.deepEqual(
-    [await store.runUntilDone(kv.get('1')), await store.runUntilDone(kv.get('1a'))],
+    [await harness.runUntilDone(kv.get('1')), await harness.runUntilDone(kv.get('1a'))],
     [undefined, 'later'],
   );
 });
 
 test('a lock() call on a key that a transaction has locked blocks no other key', async () => {
-  const { store, kv } = await openWithLockedKey(5304);
-  await using _ = store;
+  const { harness, kv } = await openWithLockedKey(5304);
+  await using _ = harness;
   void outcomeOf(kv.lock('1'));
-  await store.runFor(10);
-  await assertOtherKeysWritable(store, kv);
+  await harness.runFor(10);
+  await assertOtherKeysWritable(harness, kv);
 });
 
 test('a transaction with an unknown outcome does not overwrite a later put from the same client', async () => {
-  await using store = await openDisjointShards(8);
-  await store.runUntilDone(store.cluster.split('8'));
-  await moveShard(store, '9', COORDINATOR.nodes);
-  const kv = (await store.connect()).as('utf8', 'utf8');
-  for (const keys of ['19', '19', '78']) await store.runUntilDone(putAll(kv, keys, 'first'));
-  await store.runFor(500);
-  await store.crash(1, 2);
-  await store.runFor(4_000);
+  await using harness = await openDisjointShards(8);
+  await harness.runUntilDone(harness.cluster.split('8'));
+  await moveShard(harness, '9', COORDINATOR.nodes);
+  const kv = (await harness.connect()).as('utf8', 'utf8');
+  for (const keys of ['19', '19', '78']) await harness.runUntilDone(putAll(kv, keys, 'first'));
+  await harness.runFor(500);
+  await harness.crash(1, 2);
+  await harness.runFor(4_000);
   const unaffectedTransaction = putAll(kv, '78', 'keeps the cross-shard queue active');
-  await store.runFor(1);
+  await harness.runFor(1);
   const oldTransaction = outcomeOf(putAll(kv, '19', 'old', 6_000));
-  await store.runFor(300);
-  store.resetConnections(SECOND_CLIENT);
-  await store.runFor(4_000);
+  await harness.runFor(300);
+  harness.resetConnections(SECOND_CLIENT);
+  await harness.runFor(4_000);
   const laterPut = kv.put('9', 'new', { timeoutMs: 60_000 });
-  await store.runUntilDone(unaffectedTransaction);
-  assert.equal(await store.runUntilDone(oldTransaction), 'unknown');
-  await store.runFor(2_000);
-  await store.start(1, 2);
-  await store.runUntilDone(laterPut);
-  await store.runFor(8_000);
-  assert.equal(await store.runUntilDone(kv.get('9')), 'new');
+  await harness.runUntilDone(unaffectedTransaction);
+  assert.equal(await harness.runUntilDone(oldTransaction), 'unknown');
+  await harness.runFor(2_000);
+  await harness.start(1, 2);
+  await harness.runUntilDone(laterPut);
+  await harness.runFor(8_000);
+  assert.equal(await harness.runUntilDone(kv.get('9')), 'new');
 });

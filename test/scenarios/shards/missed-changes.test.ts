@@ -8,13 +8,13 @@ import { AppendChecker } from './append-checker.js';
 import { SMALL_LOG } from './small-log.js';
 
 /** Waits until the node has replicas of exactly the shards that are assigned to it. */
-async function waitForAssignedReplicas(store: ShardedHarness, node: number): Promise<void> {
-  const { shards } = await store.waitForStablePlacement();
+async function waitForAssignedReplicas(harness: ShardedHarness, node: number): Promise<void> {
+  const { shards } = await harness.waitForStablePlacement();
   const assigned = shards.filter(({ nodes }) => nodes.includes(node)).map(({ id }) => id);
   // Group 1 holds the cluster's metadata, and is not listed as a shard.
   const localShards = (): number[] =>
-    (store.sim.node(node).multiRaft?.replicas ?? []).map(({ groupId }) => groupId).filter((id) => id > 1);
-  await store.runUntil(
+    (harness.sim.node(node).multiRaft?.replicas ?? []).map(({ groupId }) => groupId).filter((id) => id > 1);
+  await harness.runUntil(
     () => String(localShards().sort()) === String(assigned.sort()),
     `node ${node} to have shards ${assigned}`,
     20_000,
@@ -22,55 +22,55 @@ async function waitForAssignedReplicas(store: ShardedHarness, node: number): Pro
 }
 
 test('MissChange: a node that missed several placement changes converges to its assigned replicas after a restart', async () => {
-  await using store = await ShardedHarness.open({ seed: 4221, nodes: 5, options: SMALL_LOG });
-  const checker = new AppendChecker(store);
+  await using harness = await ShardedHarness.open({ seed: 4221, nodes: 5, options: SMALL_LOG });
+  const checker = new AppendChecker(harness);
   await checker.append(1_000);
-  const { shards } = await store.fetchShards();
+  const { shards } = await harness.fetchShards();
   const [first, second] = shards.filter(({ nodes }) => nodes.includes(2));
   assert.ok(first !== undefined && second !== undefined);
 
-  await store.crash(2);
-  await store.addNode();
-  await store.removeNodes(4);
-  await store.runUntilDone(store.cluster.move(first.id, [1, 3, 5]));
+  await harness.crash(2);
+  await harness.addNode();
+  await harness.removeNodes(4);
+  await harness.runUntilDone(harness.cluster.move(first.id, [1, 3, 5]));
   for (const other of [1, 3, 5]) {
-    await store.runUntilDone(store.cluster.move(second.id, [2, 6, other]));
+    await harness.runUntilDone(harness.cluster.move(second.id, [2, 6, other]));
     await checker.checkAndAppend();
   }
-  await store.start(2);
-  await waitForAssignedReplicas(store, 2);
+  await harness.start(2);
+  await waitForAssignedReplicas(harness, 2);
   await checker.checkAndAppend();
 
-  await store.crash(3);
-  await store.runUntilDone(store.cluster.move(first.id, [1, 2, 6]));
-  await store.runUntilDone(store.cluster.split('11'));
-  await store.addNode();
+  await harness.crash(3);
+  await harness.runUntilDone(harness.cluster.move(first.id, [1, 2, 6]));
+  await harness.runUntilDone(harness.cluster.split('11'));
+  await harness.addNode();
   await checker.checkAndAppend();
-  await store.start(3);
-  await waitForAssignedReplicas(store, 3);
+  await harness.start(3);
+  await waitForAssignedReplicas(harness, 3);
   await checker.check();
 });
 
 test('a node with a rolled-back data directory receives its replicas again, even if all shards are quiesced', async () => {
-  await using store = await ShardedHarness.open({ seed: 4222, nodes: 5 });
-  const checker = new AppendChecker(store);
+  await using harness = await ShardedHarness.open({ seed: 4222, nodes: 5 });
+  const checker = new AppendChecker(harness);
   await checker.append();
-  const rolledBack = store.sim.node(2);
-  await store.crash(2);
+  const rolledBack = harness.sim.node(2);
+  await harness.crash(2);
   rolledBack.copyDirectory();
-  await store.start(2);
+  await harness.start(2);
   await checker.append();
-  await store.runFor(3_000); // All shards quiesce.
-  await store.crash(2, 5);
+  await harness.runFor(3_000); // All shards quiesce.
+  await harness.crash(2, 5);
   rolledBack.rollBack();
-  const problem = (): string | undefined => store.sim.kvNode(2).service.status().problem;
-  await store.start(2);
-  await store.runUntil(() => problem() !== undefined, 'node 2 to detect the rollback');
-  await store.crash(2); // Node 2 is still waiting for node 5, whose response it needs to recover.
-  await store.start(2);
-  await store.runFor(500);
-  await store.start(5);
-  await store.runUntil(() => problem() === undefined, 'node 2 to finish recovery', 30_000);
-  await waitForAssignedReplicas(store, 2);
+  const problem = (): string | undefined => harness.sim.kvNode(2).service.status().problem;
+  await harness.start(2);
+  await harness.runUntil(() => problem() !== undefined, 'node 2 to detect the rollback');
+  await harness.crash(2); // Node 2 is still waiting for node 5, whose response it needs to recover.
+  await harness.start(2);
+  await harness.runFor(500);
+  await harness.start(5);
+  await harness.runUntil(() => problem() === undefined, 'node 2 to finish recovery', 30_000);
+  await waitForAssignedReplicas(harness, 2);
   await checker.checkAndAppend();
 });

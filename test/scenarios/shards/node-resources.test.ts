@@ -12,50 +12,50 @@ for (const [fullNodes, crashedNodes] of [
   [[3], [2]],
 ] as const) {
   test(`idle shards accept writes again after space is freed on the full disks of nodes ${fullNodes}`, async () => {
-    await using store = await ShardedHarness.open({ seed: 2, nodes: 3, splits: '35' });
-    for (const key of '047') await store.runUntilDone(store.client.put(key, 'before'));
-    const freeDiskCallbacks = fullNodes.map((id) => fillDisk(store.sim, id));
-    await store.runFor(6_000);
+    await using harness = await ShardedHarness.open({ seed: 2, nodes: 3, splits: '35' });
+    for (const key of '047') await harness.runUntilDone(harness.client.put(key, 'before'));
+    const freeDiskCallbacks = fullNodes.map((id) => fillDisk(harness.sim, id));
+    await harness.runFor(6_000);
     for (const freeDisk of freeDiskCallbacks) freeDisk();
-    await store.runFor(5_000);
-    assert.equal(store.sim.node(1).multiRaft?.quiescentCount, 3);
-    await store.crash(...crashedNodes);
-    for (const key of '047') await store.runUntilDone(store.client.put(key, 'after', { timeoutMs: 5_000 }));
+    await harness.runFor(5_000);
+    assert.equal(harness.sim.node(1).multiRaft?.quiescentCount, 3);
+    await harness.crash(...crashedNodes);
+    for (const key of '047') await harness.runUntilDone(harness.client.put(key, 'after', { timeoutMs: 5_000 }));
   });
 }
 
 test('when a restarted node catches up, all shards of a leader node share one rate limit', async () => {
   const limits = { catchUpBytesPerSecondMax: 256 * KiB, appendBytesMax: 128 * KiB };
-  await using store = await ShardedHarness.open({ seed: 4801, nodes: 3, splits: '123456789', options: { limits } });
+  await using harness = await ShardedHarness.open({ seed: 4801, nodes: 3, splits: '123456789', options: { limits } });
   const logBytesOf = (id: number): number =>
-    store.sim.node(id).multiRaft?.replicas.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
-  await store.crash(3);
+    harness.sim.node(id).multiRaft?.replicas.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
+  await harness.crash(3);
   for (let i = 0; i < 40; i++)
-    for (const key of DIGIT_KEYS) await store.runUntilDone(store.client.put(key, new Uint8Array(10 * KiB)));
-  assert.ok(store.sim.kvNode(1).metrics().committedEntries > 400, 'metrics must count the entries of all shards');
-  await store.runFor(3_000);
-  await store.start(3);
-  await store.runFor(2_000);
+    for (const key of DIGIT_KEYS) await harness.runUntilDone(harness.client.put(key, new Uint8Array(10 * KiB)));
+  assert.ok(harness.sim.kvNode(1).metrics().committedEntries > 400, 'metrics must count the entries of all shards');
+  await harness.runFor(3_000);
+  await harness.start(3);
+  await harness.runFor(2_000);
   assert.ok(logBytesOf(3) < 1.5 * MiB, `${logBytesOf(3)} bytes from two leaders in two seconds`);
-  await store.runUntil(() => logBytesOf(3) >= logBytesOf(1), 'node 3 to catch up', 20_000);
+  await harness.runUntil(() => logBytesOf(3) >= logBytesOf(1), 'node 3 to catch up', 20_000);
 });
 
 test('the snapshot of an idle shard is deleted after it has been unused for a minute', async () => {
-  await using store = await ShardedHarness.open({ seed: 4802, nodes: 3, splits: '5' });
-  const { multiRaft } = store.sim.node(1);
+  await using harness = await ShardedHarness.open({ seed: 4802, nodes: 3, splits: '5' });
+  const { multiRaft } = harness.sim.node(1);
   assert.ok(multiRaft);
-  await store.runUntilDone(multiRaft.compact());
-  await store.runFor(30_000);
+  await harness.runUntilDone(multiRaft.compact());
+  await harness.runFor(30_000);
   assert.notEqual(multiRaft.snapshotsOf(2)?.latest, null);
-  await store.runUntil(() => multiRaft.snapshotsOf(2)?.latest === null, 'the snapshot to be deleted', 40_000);
+  await harness.runUntil(() => multiRaft.snapshotsOf(2)?.latest === null, 'the snapshot to be deleted', 40_000);
 });
 
 test('a call that fails validation does not make the client treat a healthy shard as unresponsive', async () => {
-  await using store = await ShardedHarness.open({ seed: 4803, nodes: 3, splits: '5' });
-  const client = await store.connect({ queueCommandsMax: 100 });
+  await using harness = await ShardedHarness.open({ seed: 4803, nodes: 3, splits: '5' });
+  const client = await harness.connect({ queueCommandsMax: 100 });
   // The first call loads the client's shard map.
-  await store.runUntilDone(client.put('7', 'the map'));
+  await harness.runUntilDone(client.put('7', 'the map'));
   await assert.rejects(client.put('7', new Uint8Array(2 * MiB)), { code: 'ERAFT_VALUE_TOO_LARGE' });
-  await store.runFor(1_000);
-  await store.runUntilDone(Promise.all(Array.from({ length: 90 }, () => client.put('7', 'x'))));
+  await harness.runFor(1_000);
+  await harness.runUntilDone(Promise.all(Array.from({ length: 90 }, () => client.put('7', 'x'))));
 });

@@ -18,8 +18,8 @@ function leaderships({ sim }: ShardedHarness): string[] {
 }
 
 /** Returns the nodes that lead at least one group. The node id is the last character of a description. */
-const leadersOf = (store: ShardedHarness): Set<number> =>
-  new Set(leaderships(store).map((text) => Number(text.at(-1))));
+const leadersOf = (harness: ShardedHarness): Set<number> =>
+  new Set(leaderships(harness).map((text) => Number(text.at(-1))));
 
 function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): void {
   hub.partitionOneWay(a, b);
@@ -29,17 +29,17 @@ function partitionPair({ sim: { hub } }: ShardedHarness, a: number, b: number): 
 
 for (const nodes of [3, 5]) {
   test(`when two of ${nodes} nodes lose their link, both give up their leaderships and cross-shard operations succeed`, async () => {
-    await using store = await ShardedHarness.open({ seed: nodes, nodes });
-    const { sim, textKv } = store;
-    await store.runUntil(() => leadersOf(store).size === nodes, 'every node to lead a shard');
+    await using harness = await ShardedHarness.open({ seed: nodes, nodes });
+    const { sim, textKv } = harness;
+    await harness.runUntil(() => leadersOf(harness).size === nodes, 'every node to lead a shard');
     const a = sim.leader();
     const b = (a % nodes) + 1;
-    partitionPair(store, a, b);
-    await store.runFor(10_000);
-    const stableLeaders = leaderships(store);
-    assert.ok(!leadersOf(store).has(a) && !leadersOf(store).has(b), `${stableLeaders}`);
+    partitionPair(harness, a, b);
+    await harness.runFor(10_000);
+    const stableLeaders = leaderships(harness);
+    assert.ok(!leadersOf(harness).has(a) && !leadersOf(harness).has(b), `${stableLeaders}`);
 
-    await store.runUntilDone(
+    await harness.runUntilDone(
       textKv.transact(
         DIGIT_KEYS.map((key) => ({ put: key, value: 'x' })),
         options,
@@ -50,138 +50,138 @@ for (const nodes of [3, 5]) {
       for await (const { key } of textKv.scan({ snapshot: true, ...options })) keys.push(key);
       return keys;
     };
-    assert.deepEqual(await store.runUntilDone(scan()), DIGIT_KEYS);
-    await store.runFor(20_000);
-    assert.deepEqual(leaderships(store), stableLeaders, 'leadership must stay stable');
+    assert.deepEqual(await harness.runUntilDone(scan()), DIGIT_KEYS);
+    await harness.runFor(20_000);
+    assert.deepEqual(leaderships(harness), stableLeaders, 'leadership must stay stable');
 
     sim.hub.heal();
-    await store.runUntil(() => leadersOf(store).size === nodes, 'both nodes to lead shards again');
+    await harness.runUntil(() => leadersOf(harness).size === nodes, 'both nodes to lead shards again');
   });
 }
 
 test('in an unsharded store, a follower that cannot reach the leader catches up after a leadership transfer', async () => {
-  await using store = await ShardedHarness.open({ seed: 7, nodes: 3, splits: '' });
-  const { sim, textKv } = store;
+  await using harness = await ShardedHarness.open({ seed: 7, nodes: 3, splits: '' });
+  const { sim, textKv } = harness;
   const leader = sim.leader();
   const follower = (leader % 3) + 1;
-  partitionPair(store, leader, follower);
-  await store.runUntilDone(textKv.put('k', 'x'));
+  partitionPair(harness, leader, follower);
+  await harness.runUntilDone(textKv.put('k', 'x'));
   const commitAt = (id: number): number => sim.node(id).multiRaft?.metaReplica.raft.commit ?? 0;
   const commit = commitAt(leader);
-  await store.runUntil(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
+  await harness.runUntil(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
 });
 
 test('a crashed or fully isolated node does not cause a leadership transfer', async () => {
-  await using store = await ShardedHarness.open({ seed: 8, nodes: 5, splits: '' });
-  const { sim } = store;
-  const before = leaderships(store);
+  await using harness = await ShardedHarness.open({ seed: 8, nodes: 5, splits: '' });
+  const { sim } = harness;
+  const before = leaderships(harness);
   const [crashedNode = 0, isolatedNode = 0] = sim.ids.filter((id) => id !== sim.leader());
-  await store.crash(crashedNode);
-  await store.runFor(10_000);
+  await harness.crash(crashedNode);
+  await harness.runFor(10_000);
   sim.hub.partition(
     [isolatedNode],
     sim.ids.filter((id) => id !== isolatedNode),
   );
   for (const id of sim.ids) sim.hub.disconnect(isolatedNode, id);
-  await store.runFor(10_000);
-  await store.start(crashedNode);
+  await harness.runFor(10_000);
+  await harness.start(crashedNode);
   sim.hub.heal();
-  await store.runFor(10_000);
-  assert.deepEqual(leaderships(store), before);
+  await harness.runFor(10_000);
+  assert.deepEqual(leaderships(harness), before);
 });
 
 test('two partially partitioned nodes still receive the replicas of a removed node', async () => {
-  await using store = await ShardedHarness.open({ seed: 9, nodes: 4 });
-  const [a = 0, b = 0, leavingNode = 0] = store.sim.ids.filter((id) => id !== store.sim.leader());
-  partitionPair(store, a, b);
-  await store.runFor(8_000);
-  await store.removeNodes(leavingNode);
-  for (const { nodes } of (await store.fetchShards()).shards) assert.equal(nodes.length, 3);
+  await using harness = await ShardedHarness.open({ seed: 9, nodes: 4 });
+  const [a = 0, b = 0, leavingNode = 0] = harness.sim.ids.filter((id) => id !== harness.sim.leader());
+  partitionPair(harness, a, b);
+  await harness.runFor(8_000);
+  await harness.removeNodes(leavingNode);
+  for (const { nodes } of (await harness.fetchShards()).shards) assert.equal(nodes.length, 3);
 });
 
 test('a node that missed a membership change does not cause a false report of a partial partition', async () => {
-  await using store = await ShardedHarness.open({ seed: 3, nodes: 5 });
-  const { sim } = store;
-  await store.runFor(2_000);
+  await using harness = await ShardedHarness.open({ seed: 3, nodes: 5 });
+  const { sim } = harness;
+  await harness.runFor(2_000);
   sim.node((sim.leader() % 5) + 1).isDiskStalled = true;
-  await store.runFor(3_000);
-  const newNode = await store.addNode();
-  await store.runFor(8_000);
-  await store.crash(newNode);
-  await store.runFor(10_000);
+  await harness.runFor(3_000);
+  const newNode = await harness.addNode();
+  await harness.runFor(8_000);
+  await harness.crash(newNode);
+  await harness.runFor(10_000);
   assert.equal(sim.node(sim.leader()).multiRaft?.hasBrokenLink(sim.leader()), false);
 });
 
 test('in a partial partition, leadership moves to the third node even if its disk stalled earlier', async () => {
-  await using store = await ShardedHarness.open({ seed: 10, nodes: 3, splits: '' });
-  const { sim, textKv } = store;
+  await using harness = await ShardedHarness.open({ seed: 10, nodes: 3, splits: '' });
+  const { sim, textKv } = harness;
   const a = sim.leader();
   const [b = 0, c = 0] = sim.ids.filter((id) => id !== a);
   sim.node(c).isDiskStalled = true;
-  await store.runUntilDone(textKv.put('k', 'x'));
-  await store.runFor(4_000);
+  await harness.runUntilDone(textKv.put('k', 'x'));
+  await harness.runFor(4_000);
   sim.node(c).isDiskStalled = false;
-  await store.runFor(5_000);
-  partitionPair(store, a, b);
-  await store.runUntil(() => leadersOf(store).has(c), 'the third node to lead', 15_000);
+  await harness.runFor(5_000);
+  partitionPair(harness, a, b);
+  await harness.runUntil(() => leadersOf(harness).has(c), 'the third node to lead', 15_000);
 });
 
 test('partial partitions never leave a quiesced shard with two leaders', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 4 });
-  await store.runFor(5_000);
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4 });
+  await harness.runFor(5_000);
   // Each node loses one link, so no node is better connected and none transfers leadership.
-  partitionPair(store, 1, 2);
-  partitionPair(store, 3, 4);
+  partitionPair(harness, 1, 2);
+  partitionPair(harness, 3, 4);
   for (let i = 0; i < 20; i++) {
-    await store.runFor(1_000);
-    const ledGroups = leaderships(store).map((text) => text.split(',')[0]);
-    assert.deepEqual(ledGroups, [...new Set(ledGroups)], `${leaderships(store)}`);
+    await harness.runFor(1_000);
+    const ledGroups = leaderships(harness).map((text) => text.split(',')[0]);
+    assert.deepEqual(ledGroups, [...new Set(ledGroups)], `${leaderships(harness)}`);
   }
 });
 
 test('a flapping link does not move leadership back and forth', async () => {
-  await using store = await ShardedHarness.open({ seed: 12, nodes: 3 });
+  await using harness = await ShardedHarness.open({ seed: 12, nodes: 3 });
   const flap = async (): Promise<void> => {
-    partitionPair(store, 1, 2);
-    await store.runFor(8_000);
-    store.sim.hub.heal();
-    await store.runFor(4_000);
+    partitionPair(harness, 1, 2);
+    await harness.runFor(8_000);
+    harness.sim.hub.heal();
+    await harness.runFor(4_000);
   };
   await flap();
-  const before = leaderships(store);
+  const before = leaderships(harness);
   for (let i = 0; i < 4; i++) await flap();
-  assert.deepEqual(leaderships(store), before);
+  assert.deepEqual(leaderships(harness), before);
 });
 
 test('a rejected leadership transfer appends nothing to the log', async () => {
-  await using store = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
-  const { sim } = store;
-  await store.runUntilDone(store.textKv.put('k', 'x', { ttlMs: 1e8 }));
+  await using harness = await ShardedHarness.open({ seed: 13, nodes: 3, splits: '' });
+  const { sim } = harness;
+  await harness.runUntilDone(harness.textKv.put('k', 'x', { ttlMs: 1e8 }));
   const crashedNode = (sim.leader() % 3) + 1;
-  await store.crash(crashedNode);
+  await harness.crash(crashedNode);
   const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaReplica.raft.lastIndex ?? 0;
   const before = lastIndex();
-  await assert.rejects(store.runUntilDone(store.cluster.lead(crashedNode, { timeoutMs: 1_000 })));
+  await assert.rejects(harness.runUntilDone(harness.cluster.lead(crashedNode, { timeoutMs: 1_000 })));
   assert.equal(lastIndex(), before);
 });
 
 test('a link that breaks repeatedly counts as a partial partition, but a node that restarts repeatedly does not', async () => {
-  await using store = await ShardedHarness.open({ seed: 14, nodes: 3, splits: '' });
-  const { sim } = store;
+  await using harness = await ShardedHarness.open({ seed: 14, nodes: 3, splits: '' });
+  const { sim } = harness;
   const a = sim.leader();
   const [b = 0, c = 0] = sim.ids.filter((id) => id !== a);
   for (let i = 0; i < 4; i++) {
-    await store.crash(c);
-    await store.start(c);
-    await store.runFor(3_000);
+    await harness.crash(c);
+    await harness.start(c);
+    await harness.runFor(3_000);
   }
-  await store.runFor(5_000);
+  await harness.runFor(5_000);
   assert.equal(sim.leader(), a);
   for (let i = 0; i < 4; i++) {
     sim.hub.disconnect(a, b);
     sim.hub.heal();
-    await store.runFor(3_000);
+    await harness.runFor(3_000);
   }
-  await store.runFor(5_000);
+  await harness.runFor(5_000);
   assert.equal(sim.leader(), c);
 });

@@ -33,16 +33,16 @@ function newReplicaNodes(before: Configuration, after: Configuration): number[] 
 }
 
 test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minimum number of moves', async () => {
-  await using store = await ShardedHarness.open({ seed: 4101, nodes: 3, splits: '123456789' });
-  let before = await store.waitForStablePlacement();
+  await using harness = await ShardedHarness.open({ seed: 4101, nodes: 3, splits: '123456789' });
+  let before = await harness.waitForStablePlacement();
   assertBalanced(before, [1, 2, 3]);
   // Each pair is a new node and the number of the 30 replicas that it must receive.
   for (const [id, share] of [
     [4, 7],
     [5, 6],
   ] as const) {
-    assert.equal(await store.addNode(), id);
-    const after = await store.waitForStablePlacement();
+    assert.equal(await harness.addNode(), id);
+    const after = await harness.waitForStablePlacement();
     assertBalanced(
       after,
       Array.from({ length: id }, (_, i) => i + 1),
@@ -50,8 +50,8 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
     assert.deepEqual(newReplicaNodes(before, after), Array(share).fill(id), 'only the new node may receive replicas');
     before = after;
   }
-  await store.removeNodes(2);
-  const after = await store.waitForStablePlacement();
+  await harness.removeNodes(2);
+  const after = await harness.waitForStablePlacement();
   assertBalanced(after, [1, 3, 4, 5]);
   const removedReplicaCount = [...nodesByShard(before).values()].filter((nodes) => nodes.includes(2)).length;
   assert.equal(
@@ -62,14 +62,14 @@ test('TestBasic, joins and leaves: replicas are rebalanced evenly with the minim
 });
 
 test('TestBasic, historical queries: past configurations can be queried while any one node is down', async () => {
-  await using store = await ShardedHarness.open({ seed: 4102, nodes: 3 });
-  const configurations = [await store.waitForStablePlacement()];
-  await store.addNode();
-  configurations.push(await store.waitForStablePlacement());
+  await using harness = await ShardedHarness.open({ seed: 4102, nodes: 3 });
+  const configurations = [await harness.waitForStablePlacement()];
+  await harness.addNode();
+  configurations.push(await harness.waitForStablePlacement());
   const [first] = configurations[0]?.shards ?? [];
   assert.ok(first !== undefined);
-  configurations.push(await store.runUntilDone(store.cluster.move(first.id, [1, 2])));
-  configurations.push(await store.runUntilDone(store.cluster.split('x')));
+  configurations.push(await harness.runUntilDone(harness.cluster.move(first.id, [1, 2])));
+  configurations.push(await harness.runUntilDone(harness.cluster.split('x')));
   const numbers = configurations.map(({ number }) => number);
   assert.deepEqual(
     numbers,
@@ -77,48 +77,48 @@ test('TestBasic, historical queries: past configurations can be queried while an
     'configuration numbers must increase with each change',
   );
   for (const crashedNode of [1, 2, 3, 4]) {
-    await store.crash(crashedNode);
+    await harness.crash(crashedNode);
     for (const configuration of configurations) {
       const shards = configuration.shards.map((shard) => ({ ...shard, leader: null, bytes: 0 }));
       assert.deepEqual(
-        await store.fetchShards(configuration.number),
+        await harness.fetchShards(configuration.number),
         { number: configuration.number, shards },
         `while node ${crashedNode} is down`,
       );
     }
-    await store.start(crashedNode);
+    await harness.start(crashedNode);
   }
 });
 
 test('TestBasic, move: moved shards stay on the requested nodes when other nodes join and leave', async () => {
-  await using store = await ShardedHarness.open({ seed: 4103, nodes: 6 });
-  const { shards } = await store.fetchShards();
+  await using harness = await ShardedHarness.open({ seed: 4103, nodes: 6 });
+  const { shards } = await harness.fetchShards();
   const targets = new Map(shards.map(({ id }, i) => [id, i < 3 ? [1, 2, 3] : [2, 3, 4]]));
   for (const [id, nodes] of targets) {
-    const { number } = await store.fetchShards();
-    const moved = await store.runUntilDone(store.cluster.move(id, nodes));
+    const { number } = await harness.fetchShards();
+    const moved = await harness.runUntilDone(harness.cluster.move(id, nodes));
     assert.deepEqual(nodesByShard(moved).get(id), nodes);
     assert.ok(moved.number > number);
   }
-  await store.addNode();
-  await store.removeNodes(5);
-  assert.deepEqual(nodesByShard(await store.waitForStablePlacement()), targets);
-  for (const id of targets.keys()) await store.runUntilDone(store.cluster.release(id));
-  assertBalanced(await store.waitForStablePlacement(), [1, 2, 3, 4, 6, 7]);
+  await harness.addNode();
+  await harness.removeNodes(5);
+  assert.deepEqual(nodesByShard(await harness.waitForStablePlacement()), targets);
+  for (const id of targets.keys()) await harness.runUntilDone(harness.cluster.release(id));
+  assertBalanced(await harness.waitForStablePlacement(), [1, 2, 3, 4, 6, 7]);
 });
 
 test('TestBasic, concurrent leave and join: concurrent splits, a move, a join and a removal all take effect', async () => {
-  await using store = await ShardedHarness.open({ seed: 4104, nodes: 5, splits: '5' });
-  const [left] = (await store.fetchShards()).shards;
+  await using harness = await ShardedHarness.open({ seed: 4104, nodes: 5, splits: '5' });
+  const [left] = (await harness.fetchShards()).shards;
   assert.ok(left !== undefined);
   const clients: Client[] = [];
-  while (clients.length < 8) clients.push(await store.connect());
+  while (clients.length < 8) clients.push(await harness.connect());
   const options = { timeoutMs: LONG_TIMEOUT_MS };
   const splits = clients.map(({ cluster }, i) => cluster.split(`${i}${i}`, options));
-  const requests = [store.cluster.move(left.id, [1, 2, 3], options), store.cluster.remove(4, options), ...splits];
-  const id = await store.addNode();
-  await store.runUntilDone(Promise.all(requests));
-  const after = await store.waitForStablePlacement();
+  const requests = [harness.cluster.move(left.id, [1, 2, 3], options), harness.cluster.remove(4, options), ...splits];
+  const id = await harness.addNode();
+  await harness.runUntilDone(Promise.all(requests));
+  const after = await harness.waitForStablePlacement();
   assert.deepEqual(
     after.shards.map(({ start }) => Buffer.from(start).toString()),
     ['', '00', '11', '22', '33', '44', '5', '55', '66', '77'],
@@ -128,60 +128,60 @@ test('TestBasic, concurrent leave and join: concurrent splits, a move, a join an
 });
 
 test('TestMulti: replicas are balanced after several nodes join at once, and after several leave at once', async () => {
-  await using store = await ShardedHarness.open({ seed: 4105, nodes: 3 });
-  for (let i = 0; i < 4; i++) await store.addNode();
-  assertBalanced(await store.waitForStablePlacement(), [1, 2, 3, 4, 5, 6, 7]);
-  await store.runUntilDone(
-    Promise.all([1, 3, 6].map((id) => store.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS }))),
+  await using harness = await ShardedHarness.open({ seed: 4105, nodes: 3 });
+  for (let i = 0; i < 4; i++) await harness.addNode();
+  assertBalanced(await harness.waitForStablePlacement(), [1, 2, 3, 4, 5, 6, 7]);
+  await harness.runUntilDone(
+    Promise.all([1, 3, 6].map((id) => harness.cluster.remove(id, { timeoutMs: LONG_TIMEOUT_MS }))),
   );
-  assertBalanced(await store.waitForStablePlacement(), [2, 4, 5, 7]);
+  assertBalanced(await harness.waitForStablePlacement(), [2, 4, 5, 7]);
 });
 
 test('a preferred leader leads its shards whenever it is up, until the overrides are released', async () => {
-  await using store = await ShardedHarness.open({ seed: 4111, nodes: 3, splits: '36' });
-  const ids = (await store.fetchShards()).shards.map(({ id }) => id);
+  await using harness = await ShardedHarness.open({ seed: 4111, nodes: 3, splits: '36' });
+  const ids = (await harness.fetchShards()).shards.map(({ id }) => id);
   const leaders = async (): Promise<unknown[]> => {
-    await store.runFor(5_000);
-    return (await store.fetchShards()).shards.map(({ leader }) => leader).sort();
+    await harness.runFor(5_000);
+    return (await harness.fetchShards()).shards.map(({ leader }) => leader).sort();
   };
-  const node = store.sim.leader(); // When the meta leader crashes, its successor must load the overrides.
-  for (const shard of ids) await store.runUntilDone(store.cluster.lead(node, { shard }));
+  const node = harness.sim.leader(); // When the meta leader crashes, its successor must load the overrides.
+  for (const shard of ids) await harness.runUntilDone(harness.cluster.lead(node, { shard }));
   assert.deepEqual(await leaders(), [node, node, node]);
-  await store.crash(node);
-  await store.runUntilDone(store.textKv.put('0', 'others lead meanwhile'));
-  await store.start(node);
+  await harness.crash(node);
+  await harness.runUntilDone(harness.textKv.put('0', 'others lead meanwhile'));
+  await harness.start(node);
   assert.deepEqual(await leaders(), [node, node, node]);
-  for (const shard of ids) await store.runUntilDone(store.cluster.release(shard));
+  for (const shard of ids) await harness.runUntilDone(harness.cluster.release(shard));
   assert.deepEqual(await leaders(), [1, 2, 3]);
 });
 
 test('a crashed node keeps its replicas until replaceAfterMs has passed and another node can take them', async () => {
   const options = { limits: { replaceAfterMs: 8_000 } };
-  await using store = await ShardedHarness.open({ seed: 4112, nodes: 4, splits: '369', options });
-  await store.crash(4);
-  await store.runFor(6_000);
-  assertBalanced(await store.fetchShards(), [1, 2, 3, 4]);
-  await store.runFor(3_000);
-  assertBalanced(await store.waitForStablePlacement(), [1, 2, 3]);
-  await store.removeNodes(4);
-  await store.crash(3);
-  await store.runFor(12_000);
-  assertBalanced(await store.fetchShards(), [1, 2, 3]);
+  await using harness = await ShardedHarness.open({ seed: 4112, nodes: 4, splits: '369', options });
+  await harness.crash(4);
+  await harness.runFor(6_000);
+  assertBalanced(await harness.fetchShards(), [1, 2, 3, 4]);
+  await harness.runFor(3_000);
+  assertBalanced(await harness.waitForStablePlacement(), [1, 2, 3]);
+  await harness.removeNodes(4);
+  await harness.crash(3);
+  await harness.runFor(12_000);
+  assertBalanced(await harness.fetchShards(), [1, 2, 3]);
 });
 
 test('a preferred leader keeps its shards when nodes join, and a rejected override does not cancel a pending one', async () => {
-  await using store = await ShardedHarness.open({ seed: 4113, nodes: 3, splits: '36' });
-  const leadRequests = (await store.fetchShards()).shards.map(({ id: shard }) => [
-    store.cluster.lead(3, { shard }),
+  await using harness = await ShardedHarness.open({ seed: 4113, nodes: 3, splits: '36' });
+  const leadRequests = (await harness.fetchShards()).shards.map(({ id: shard }) => [
+    harness.cluster.lead(3, { shard }),
     assert.rejects(
-      store.cluster.lead(9, { shard }),
+      harness.cluster.lead(9, { shard }),
       goldenError('unknown node', 'ERAFT_BAD_REQUEST', { mentions: [9] }),
     ),
   ]);
-  await store.runUntilDone(Promise.all(leadRequests.flat()));
-  await store.addNode();
-  await store.addNode();
-  const { shards } = await store.waitForStablePlacement();
+  await harness.runUntilDone(Promise.all(leadRequests.flat()));
+  await harness.addNode();
+  await harness.addNode();
+  const { shards } = await harness.waitForStablePlacement();
   assert.deepEqual(
     shards.map(({ leader }) => leader),
     [3, 3, 3],
@@ -189,12 +189,12 @@ test('a preferred leader keeps its shards when nodes join, and a rejected overri
 });
 
 test('the status suggests removing a crashed voter, and its removal promotes a learner in the same change', async () => {
-  await using store = await ShardedHarness.open({ seed: 4114, nodes: 3, splits: '5' });
-  await store.addNode();
-  await store.crash(3);
-  await store.runFor(3_000);
-  assert.match(formatStatus(await store.runUntilDone(store.client.status())), /eraft node remove 3\b/);
-  const nodes = await store.runUntilDone(store.cluster.remove(3));
+  await using harness = await ShardedHarness.open({ seed: 4114, nodes: 3, splits: '5' });
+  await harness.addNode();
+  await harness.crash(3);
+  await harness.runFor(3_000);
+  assert.match(formatStatus(await harness.runUntilDone(harness.client.status())), /eraft node remove 3\b/);
+  const nodes = await harness.runUntilDone(harness.cluster.remove(3));
   assert.deepEqual(
     nodes.map(({ role }) => role),
     ['voter', 'voter', 'voter'],

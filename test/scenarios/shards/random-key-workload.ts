@@ -12,36 +12,36 @@ const THINK_TIME_MS = 40;
  * linearizability checker.
  */
 export class RandomKeyWorkload {
-  readonly #store: ShardedHarness;
+  readonly #harness: ShardedHarness;
   readonly #history = new HistoryRecorder();
   readonly #clientLoops: Promise<unknown>;
   #isStopped = false;
 
-  constructor(store: ShardedHarness, clients: readonly Store[]) {
-    this.#store = store;
+  constructor(harness: ShardedHarness, clients: readonly Store[]) {
+    this.#harness = harness;
     this.#clientLoops = Promise.all(clients.map((client, i) => this.#run(client, i)));
   }
 
   /** Stops the clients, waits for their pending operations, and returns the history. */
   async stop(): Promise<History> {
     this.#isStopped = true;
-    await this.#store.runUntilDone(this.#clientLoops, 'all clients to finish');
+    await this.#harness.runUntilDone(this.#clientLoops, 'all clients to finish');
     return this.#history.operations();
   }
 
   async #run(client: Store, clientId: number): Promise<void> {
-    const { time } = this.#store.sim;
+    const { time } = this.#harness.sim;
     for (let n = 0; !this.#isStopped; n++) {
       const input = this.#randomInput(`x ${clientId} ${n} y`);
       const call = this.#history.call(clientId, input, time.now());
       this.#history.returned(call, await perform(client, input), time.now());
-      await this.#store.sleep(this.#store.randomInt(THINK_TIME_MS));
+      await this.#harness.sleep(this.#harness.randomInt(THINK_TIME_MS));
     }
   }
 
   #randomInput(value: string): SingleKeyInput {
-    const key = DIGIT_KEYS[this.#store.randomInt(DIGIT_KEYS.length)] ?? '';
-    const roll = this.#store.randomInt(20);
+    const key = DIGIT_KEYS[this.#harness.randomInt(DIGIT_KEYS.length)] ?? '';
+    const roll = this.#harness.randomInt(20);
     return roll < 9 ? { op: 'get', keys: [key] } : { op: roll === 9 ? 'put' : 'append', key, value };
   }
 }

@@ -25,7 +25,7 @@ class SlowReader extends FrameClient {
 }
 
 interface Fixture {
-  readonly store: ShardedHarness;
+  readonly harness: ShardedHarness;
   /** The id of the first shard. */
   readonly group: number;
   readonly nodes: readonly number[];
@@ -34,20 +34,20 @@ interface Fixture {
 }
 
 async function createFixture(seed: number): Promise<Fixture> {
-  const store = await ShardedHarness.open({ seed, nodes: 4, splits: '369' });
-  const { sim } = store;
-  for (let i = 0; i < 10; i++) await store.runUntilDone(store.textKv.put(`0${i}`, 'always there'));
-  const [shard] = (await store.fetchShards()).shards;
+  const harness = await ShardedHarness.open({ seed, nodes: 4, splits: '369' });
+  const { sim } = harness;
+  for (let i = 0; i < 10; i++) await harness.runUntilDone(harness.textKv.put(`0${i}`, 'always there'));
+  const [shard] = (await harness.fetchShards()).shards;
   assert.ok(shard !== undefined);
   const { id: group, nodes } = shard;
   const isLeader = (id: number): boolean => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader';
   const nonMember = sim.ids.find((id) => !nodes.includes(id)) ?? 0;
-  return { store, group, nodes, nonMember, leader: () => sim.ids.find(isLeader) ?? 0 };
+  return { harness, group, nodes, nonMember, leader: () => sim.ids.find(isLeader) ?? 0 };
 }
 
 /** Sends a read that backpressure blocks, moves the replica off the node, and returns the response to that read. */
 async function readWhileReplicaMoves(
-  { store, group, nodes, nonMember }: Fixture,
+  { harness, group, nodes, nonMember }: Fixture,
   reader: SlowReader,
   nodeId: number,
   frame: () => Buffer,
@@ -56,12 +56,15 @@ async function readWhileReplicaMoves(
   reader.sendCapacity = 'none';
   reader.entryCount = -1;
   const request = reader.send(nodeId, frame());
-  await store.runFor(100);
+  await harness.runFor(100);
   assert.equal(reader.responses.has(request), false);
-  await store.runUntilDone(store.cluster.move(group, [...nodes.filter((id) => id !== nodeId), nonMember]));
-  await store.runUntil(() => store.sim.node(nodeId).multiRaft?.find(group) === undefined, 'the replica to be removed');
+  await harness.runUntilDone(harness.cluster.move(group, [...nodes.filter((id) => id !== nodeId), nonMember]));
+  await harness.runUntil(
+    () => harness.sim.node(nodeId).multiRaft?.find(group) === undefined,
+    'the replica to be removed',
+  );
   // The error is sent even without send capacity.
-  await store.runUntil(() => reader.responses.has(request), 'a response', 1_000);
+  await harness.runUntil(() => reader.responses.has(request), 'a response', 1_000);
   return reader.responses.get(request);
 }
 
@@ -71,17 +74,17 @@ function assertNotLeader(response: DecodedResponse | undefined): void {
 
 test('a blocked stale read fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
   const fixture = await createFixture(3);
-  await using store = fixture.store;
-  const { revision } = await store.runUntilDone(store.textKv.put('00', 'always there'));
+  await using harness = fixture.harness;
+  const { revision } = await harness.runUntilDone(harness.textKv.put('00', 'always there'));
   const follower = fixture.nodes.find((id) => id !== fixture.leader()) ?? 0;
   const read = (): Buffer =>
     withGroup(fixture.group, readFrame(['00'], { stale: true, minRevision: revision, deadlineMs: 120_000 }));
-  assertNotLeader(await readWhileReplicaMoves(fixture, new SlowReader(store.sim), follower, read));
+  assertNotLeader(await readWhileReplicaMoves(fixture, new SlowReader(harness.sim), follower, read));
 });
 
 test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
   const fixture = await createFixture(3);
-  await using store = fixture.store;
+  await using harness = fixture.harness;
   const follower = fixture.nodes.find((id) => id !== fixture.leader()) ?? 0;
   const range = { first: Buffer.from('0'), end: Buffer.from('1'), reverse: false, keysOnly: false };
   const limits = { limit: 100, pageBytes: 100_000, snapshot: SNAPSHOT.none, linearizable: false, minRevision: 0 };
@@ -90,7 +93,7 @@ test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is remov
     stampRequest(frame, FRAME.scan, 1, 120_000);
     return withGroup(fixture.group, frame);
   };
-  const reader = new SlowReader(store.sim);
+  const reader = new SlowReader(harness.sim);
   assertNotLeader(await readWhileReplicaMoves(fixture, reader, follower, scan));
   assert.equal(reader.entryCount, -1);
 });
@@ -98,47 +101,47 @@ test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is remov
 test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is replaced and removed during a pause', async () => {
   for (const seed of [3, 4, 5]) {
     const fixture = await createFixture(seed);
-    await using store = fixture.store;
-    const { sim } = store;
+    await using harness = fixture.harness;
+    const { sim } = harness;
     const oldLeader = fixture.leader();
     const reader = new SlowReader(sim);
     const read = (): Buffer => withGroup(fixture.group, readFrame(['00'], { deadlineMs: 120_000 }));
     assert.equal(reader.call(oldLeader, read()).kind, 'values');
     reader.sendCapacity = 'none';
     const request = reader.send(oldLeader, read());
-    await store.runFor(100);
+    await harness.runFor(100);
     // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
     const others = sim.ids.filter((id) => id !== oldLeader);
     sim.node(oldLeader).clock?.pause();
     for (const other of others) sim.hub.disconnect(oldLeader, other);
     sim.hub.partition([oldLeader], others);
-    await store.runUntil(
+    await harness.runUntil(
       () => others.some((id) => sim.node(id).multiRaft?.find(fixture.group)?.raft.role === 'leader'),
       'a new leader',
     );
-    await store.runUntilDone(store.cluster.move(fixture.group, others));
+    await harness.runUntilDone(harness.cluster.move(fixture.group, others));
     sim.hub.heal();
     sim.node(oldLeader).resume();
-    await store.runUntil(
+    await harness.runUntil(
       () => sim.node(oldLeader).multiRaft?.find(fixture.group) === undefined,
       'the replica to be removed',
     );
     reader.sendCapacity = 'any';
-    await store.runUntil(() => reader.responses.has(request), 'a response');
+    await harness.runUntil(() => reader.responses.has(request), 'a response');
     assertNotLeader(reader.responses.get(request));
   }
 });
 
 test('while a replica is moving to a node, a cached read there reports a cache miss and never a missing key', async () => {
   const fixture = await createFixture(3);
-  await using store = fixture.store;
+  await using harness = fixture.harness;
   const outcomes = new Set<string>();
   let isMoveDone = false;
-  const move = store.cluster.move(fixture.group, [fixture.nonMember, ...fixture.nodes.slice(1)]).finally(() => {
+  const move = harness.cluster.move(fixture.group, [fixture.nonMember, ...fixture.nodes.slice(1)]).finally(() => {
     isMoveDone = true;
   });
-  await store.runUntil(() => {
-    const value = store.sim.kvNode(fixture.nonMember).service.getCached(Buffer.from('00'));
+  await harness.runUntil(() => {
+    const value = harness.sim.kvNode(fixture.nonMember).service.getCached(Buffer.from('00'));
     // `getCached` returns null on a cache miss, and undefined if the key does not exist.
     outcomes.add(value === null ? 'not in memory' : value === undefined ? 'absent' : 'there');
     return isMoveDone;

@@ -15,23 +15,23 @@ interface ShardPlacement {
 }
 
 /** Returns, for each shard, the nodes that have a replica and the nodes that do not. */
-async function shardPlacements(store: ShardedHarness): Promise<[ShardPlacement, ...ShardPlacement[]]> {
-  const { shards } = await store.fetchShards();
+async function shardPlacements(harness: ShardedHarness): Promise<[ShardPlacement, ...ShardPlacement[]]> {
+  const { shards } = await harness.fetchShards();
   const [first, ...others] = shards.map(({ id, nodes }) => {
-    return { id, nodes, nonMembers: store.sim.ids.filter((node) => !nodes.includes(node)) };
+    return { id, nodes, nonMembers: harness.sim.ids.filter((node) => !nodes.includes(node)) };
   });
   assert.ok(first !== undefined);
   // A replica that missed its removal is deleted only after it campaigns.
   const hasNoStaleReplicas = ({ id, nonMembers }: ShardPlacement): boolean =>
-    nonMembers.every((node) => !replicaOn(store.sim, node, id));
-  await store.runUntil(() => [first, ...others].every(hasNoStaleReplicas), 'removed replicas to be deleted');
+    nonMembers.every((node) => !replicaOn(harness.sim, node, id));
+  await harness.runUntil(() => [first, ...others].every(hasNoStaleReplicas), 'removed replicas to be deleted');
   return [first, ...others];
 }
 
 test('when its queue to a peer is full, a node retries forwarding once per tick and keeps serving other shards', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
-  const { sim, textKv } = store;
-  const [{ id, nonMembers }] = await shardPlacements(store);
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
+  const { sim, textKv } = harness;
+  const [{ id, nonMembers }] = await shardPlacements(harness);
   const [nonMember = 0] = nonMembers;
   // Large forwarded frames from this node take 2 s to arrive.
   const { hub } = sim;
@@ -55,28 +55,28 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   const writes = Array.from({ length: 80 }, () =>
     client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
   );
-  await store.runFor(1_000);
+  await harness.runFor(1_000);
   assert.ok(
     maxRejectedSends > 0 && maxRejectedSends < 100,
     `${maxRejectedSends} rejected forwarding attempts at one instant`,
   );
-  await store.runUntilDone(textKv.put('5', 'another shard'));
-  await store.runUntil(() => writes.every((write) => client.responses.has(write)), 'all responses', 60_000);
+  await harness.runUntilDone(textKv.put('5', 'another shard'));
+  await harness.runUntil(() => writes.every((write) => client.responses.has(write)), 'all responses', 60_000);
   assert.deepEqual(new Set(writes.map((write) => client.responses.get(write)?.kind)), new Set(['written']));
 });
 
 test('when a node fails, its waiting requests fail with ERAFT_FAILED as not applied', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
-  const { sim } = store;
-  const [{ id, nodes, nonMembers }] = await shardPlacements(store);
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
+  const { sim } = harness;
+  const [{ id, nodes, nonMembers }] = await shardPlacements(harness);
   const [nonMember = 0] = nonMembers;
-  await store.crash(...nodes);
-  await store.runFor(100);
+  await harness.crash(...nodes);
+  await harness.runFor(100);
   const client = new FrameClient(sim);
   // One request for a shard, and one for the meta group.
   const frames = [withGroup(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ type: 'list' })];
   const waiting = frames.map((frame) => client.send(nonMember, frame));
-  await store.runFor(200);
+  await harness.runFor(200);
   sim.node(nonMember).multiRaft?.fail(new Error('the disk is broken'));
   for (const request of waiting) {
     const response = client.responses.get(request);
@@ -86,11 +86,11 @@ test('when a node fails, its waiting requests fail with ERAFT_FAILED as not appl
 });
 
 test('a non-member that receives a misrouted request names the leader of that shard, not the meta leader', async () => {
-  await using store = await ShardedHarness.open({ seed: 1, nodes: 5, splits: '369' });
-  const { sim } = store;
-  await store.runFor(2_000); // Let the leaders spread over the nodes.
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 5, splits: '369' });
+  const { sim } = harness;
+  await harness.runFor(2_000); // Let the leaders spread over the nodes.
   const leaderOf = (group: number): number => sim.node(1).multiRaft?.shardMap.find(group)?.leader ?? 0;
-  const placement = (await shardPlacements(store)).find(({ id }) => leaderOf(id) !== sim.leader());
+  const placement = (await shardPlacements(harness)).find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(placement !== undefined);
   const { id, nonMembers } = placement;
   const [first = 0, second = 0] = nonMembers;

@@ -8,13 +8,13 @@ import { withGroup } from '../../support/simulated/shards.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
 
 test('a stale read with a minRevision from a busier shard returns the latest write on every replica', async () => {
-  await using store = await ShardedHarness.open({ seed: 4701, nodes: 3, splits: '5' });
-  const idleShard = (await store.fetchShards()).shards[1]?.id ?? 0;
+  await using harness = await ShardedHarness.open({ seed: 4701, nodes: 3, splits: '5' });
+  const idleShard = (await harness.fetchShards()).shards[1]?.id ?? 0;
   let minRevision = 0;
-  for (let i = 0; i < 20; i++) minRevision = (await store.runUntilDone(store.textKv.put('1', 'busy'))).revision;
-  for (const node of store.sim.ids) {
-    await store.runUntilDone(store.textKv.put('7', `for ${node}`));
-    const response = new FrameClient(store.sim).call(
+  for (let i = 0; i < 20; i++) minRevision = (await harness.runUntilDone(harness.textKv.put('1', 'busy'))).revision;
+  for (const node of harness.sim.ids) {
+    await harness.runUntilDone(harness.textKv.put('7', `for ${node}`));
+    const response = new FrameClient(harness.sim).call(
       node,
       withGroup(idleShard, readFrame(['7'], { stale: true, minRevision })),
     );

@@ -6,26 +6,27 @@ import { DIGIT_KEYS, LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simul
 import { AppendChecker } from './append-checker.js';
 
 test('StaticShards: when half of the shards lose all their nodes, their calls wait and the other shards are served', async () => {
-  await using store = await ShardedHarness.open({ seed: 4201, nodes: 6 });
-  const { shards } = await store.fetchShards();
+  await using harness = await ShardedHarness.open({ seed: 4201, nodes: 6 });
+  const { shards } = await harness.fetchShards();
   for (const [i, { id }] of shards.entries()) {
-    await store.runUntilDone(store.cluster.move(id, i < 3 ? [1, 2, 3] : [4, 5, 6]));
+    await harness.runUntilDone(harness.cluster.move(id, i < 3 ? [1, 2, 3] : [4, 5, 6]));
   }
-  const checker = new AppendChecker(store);
+  const checker = new AppendChecker(harness);
   await checker.append();
-  await store.crash(4, 5, 6);
+  await harness.crash(4, 5, 6);
 
   const servedKeys: string[] = [];
   const reads = DIGIT_KEYS.map(async (key) => {
-    await store.textKv.get(key, { timeoutMs: LONG_TIMEOUT_MS });
+    await harness.textKv.get(key, { timeoutMs: LONG_TIMEOUT_MS });
     servedKeys.push(key);
   });
-  await store.runFor(4_000); // The client may be connected to a crashed node, which it detects within 3 s.
+  await harness.runFor(4_000); // The client may be connected to a crashed node, which it detects within 3 s.
   assert.deepEqual(servedKeys.sort(), DIGIT_KEYS.slice(0, 5));
-  for (const key of DIGIT_KEYS.slice(0, 5)) await store.runUntilDone(store.textKv.put(`${key}+`, 'written meanwhile'));
+  for (const key of DIGIT_KEYS.slice(0, 5))
+    await harness.runUntilDone(harness.textKv.put(`${key}+`, 'written meanwhile'));
 
-  await store.start(4, 5, 6);
-  await store.runUntilDone(Promise.all(reads));
+  await harness.start(4, 5, 6);
+  await harness.runUntilDone(Promise.all(reads));
   await checker.checkAndAppend();
   await checker.check();
 });

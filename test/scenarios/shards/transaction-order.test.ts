@@ -8,8 +8,8 @@ import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harn
 
 type Call = (kv: Store) => Promise<unknown>;
 
-function randomCall(store: ShardedHarness): Call {
-  const pick = <T>(...choices: T[]): T => choices[store.randomInt(choices.length)] as T;
+function randomCall(harness: ShardedHarness): Call {
+  const pick = <T>(...choices: T[]): T => choices[harness.randomInt(choices.length)] as T;
   const [key, value] = [() => pick(...DIGIT_KEYS) + pick('', 'é'), () => pick('1', '2', '3', 'x')];
   const operation = () =>
     pick<Operation>(
@@ -22,10 +22,10 @@ function randomCall(store: ShardedHarness): Call {
     pick<Condition>({ key: key(), exists: true }, { key: key(), exists: false }, { key: key(), value: value() });
   const [singleKey, singleValue] = [key(), value()];
   const [operations, when] = [
-    Array.from({ length: 2 + store.randomInt(3) }, operation),
-    Array.from({ length: store.randomInt(3) }, condition),
+    Array.from({ length: 2 + harness.randomInt(3) }, operation),
+    Array.from({ length: harness.randomInt(3) }, condition),
   ];
-  if (store.randomInt(30) === 0) return (kv) => kv.deleteRange({ gte: singleKey, limit: 4 });
+  if (harness.randomInt(30) === 0) return (kv) => kv.deleteRange({ gte: singleKey, limit: 4 });
   return pick<Call>(
     (kv) => kv.transact(operations, { when }),
     (kv) => kv.transact(operations),
@@ -39,17 +39,17 @@ function randomCall(store: ShardedHarness): Call {
  * Sends the calls, and starts one of `splits` at every 60th call. Returns each call's result and each key's final value
  * as JSON, without revisions, which depend on the sharding.
  */
-async function outcomesOf(store: ShardedHarness, calls: readonly Call[], splits: string): Promise<string[]> {
-  const [kv, outcomes, pendingSplits] = [store.textKv, [] as Promise<unknown>[], [] as Promise<unknown>[]];
+async function outcomesOf(harness: ShardedHarness, calls: readonly Call[], splits: string): Promise<string[]> {
+  const [kv, outcomes, pendingSplits] = [harness.textKv, [] as Promise<unknown>[], [] as Promise<unknown>[]];
   for (const [i, call] of calls.entries()) {
     outcomes.push(call(kv).catch((error) => error.message));
     const splitKey = splits[i / 60];
-    if (splitKey !== undefined) pendingSplits.push(store.cluster.split(splitKey));
-    if (store.randomInt(8) === 0) await store.runFor(store.randomInt(10));
+    if (splitKey !== undefined) pendingSplits.push(harness.cluster.split(splitKey));
+    if (harness.randomInt(8) === 0) await harness.runFor(harness.randomInt(10));
   }
-  await store.runUntilDone(Promise.all([...outcomes, ...pendingSplits]));
+  await harness.runUntilDone(Promise.all([...outcomes, ...pendingSplits]));
   outcomes.push(...DIGIT_KEYS.flatMap((key) => [kv.get(key), kv.get(`${key}é`)]));
-  const results = await store.runUntilDone(Promise.all(outcomes));
+  const results = await harness.runUntilDone(Promise.all(outcomes));
   return results.map((outcome) => JSON.stringify(outcome, (name, field) => (name === 'revision' ? 0 : field)));
 }
 

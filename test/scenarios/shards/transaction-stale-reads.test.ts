@@ -14,57 +14,60 @@ const STALE = { consistency: 'stale' } as const;
 const LARGE_VALUE_BYTES = 600_000;
 
 /** Delays every resolve message except the first by 300 ms. */
-function delayLaterResolveSteps(store: ShardedHarness): void {
+function delayLaterResolveSteps(harness: ShardedHarness): void {
   let resolveCount = 0;
   const isLater = (from: number, frame: Uint8Array): boolean =>
     isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
-  delayMessages(store, [isLater], [300], Number.POSITIVE_INFINITY);
+  delayMessages(harness, [isLater], [300], Number.POSITIVE_INFINITY);
 }
 
 /**
  * Returns the first letters of the values of keys 1 and 3, which are in the same shard: once from a stale getMany, and
  * once from a stale snapshot scan.
  */
-function readFirstLetters(store: ShardedHarness): Promise<string[]> {
+function readFirstLetters(harness: ShardedHarness): Promise<string[]> {
   const scan = async (): Promise<string> => {
     let letters = '';
-    for await (const { value } of store.textKv.scan({ lt: '5', snapshot: true, ...STALE })) letters += value[0];
+    for await (const { value } of harness.textKv.scan({ lt: '5', snapshot: true, ...STALE })) letters += value[0];
     return letters;
   };
-  const viaGetMany = store.textKv
+  const viaGetMany = harness.textKv
     .getMany(['1', '3'], STALE)
     .then((entries) => entries.map((entry) => entry?.value[0]).join(''));
-  return store.runUntilDone(Promise.all([viaGetMany, scan()]));
+  return harness.runUntilDone(Promise.all([viaGetMany, scan()]));
 }
 
 test('a stale getMany or snapshot scan does not show a partially resolved transaction', async () => {
-  await using store = await openDisjointShards(5401);
-  delayLaterResolveSteps(store);
-  await store.runUntilDone(
-    store.textKv.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE_VALUE_BYTES) }))),
+  await using harness = await openDisjointShards(5401);
+  delayLaterResolveSteps(harness);
+  await harness.runUntilDone(
+    harness.textKv.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE_VALUE_BYTES) }))),
   );
-  await store.runFor(150);
-  assert.deepEqual(await readFirstLetters(store), ['nn', 'nn']);
+  await harness.runFor(150);
+  assert.deepEqual(await readFirstLetters(harness), ['nn', 'nn']);
 });
 
 test('a stale getMany or snapshot scan does not show a transaction without an earlier one that it depends on', async () => {
-  await using store = await openDisjointShards(5402);
-  delayMessages(store, [isTxnStep(COMMAND.resolve)], [300]);
-  await store.runUntilDone(store.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
+  await using harness = await openDisjointShards(5402);
+  delayMessages(harness, [isTxnStep(COMMAND.resolve)], [300]);
+  await harness.runUntilDone(harness.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   assert.ok(
-    (await store.runUntilDone(store.textKv.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] })))
-      .ok,
+    (
+      await harness.runUntilDone(
+        harness.textKv.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] }),
+      )
+    ).ok,
   );
-  await store.runFor(150);
-  assert.deepEqual(await readFirstLetters(store), ['ab', 'ab']);
+  await harness.runFor(150);
+  assert.deepEqual(await readFirstLetters(harness), ['ab', 'ab']);
 });
 
 test('a stale get does not return an intermediate value of a transaction', async () => {
-  await using store = await openDisjointShards(5403);
-  await store.runUntilDone(store.textKv.put('1', 'x'.repeat(LARGE_VALUE_BYTES)));
-  delayLaterResolveSteps(store);
+  await using harness = await openDisjointShards(5403);
+  await harness.runUntilDone(harness.textKv.put('1', 'x'.repeat(LARGE_VALUE_BYTES)));
+  delayLaterResolveSteps(harness);
   const appends = [...'ab'].map((value) => ({ append: '1', value }));
-  await store.runUntilDone(store.textKv.transact([...appends, { put: '7', value: '' }]));
-  await store.runFor(150);
-  assert.equal((await store.runUntilDone(store.textKv.get('1', STALE)))?.slice(-3), 'xab');
+  await harness.runUntilDone(harness.textKv.transact([...appends, { put: '7', value: '' }]));
+  await harness.runFor(150);
+  assert.equal((await harness.runUntilDone(harness.textKv.get('1', STALE)))?.slice(-3), 'xab');
 });

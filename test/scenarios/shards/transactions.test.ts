@@ -32,14 +32,14 @@ const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
     [...keys].map((key) => ({ increment: key, by: 1 })),
     { timeoutMs },
   );
-const readValues = (store: ShardedHarness, keys: string) =>
-  store.runUntilDone(Promise.all([...keys].map((key) => store.textKv.get(key))));
-const connectClient = async (store: ShardedHarness): Promise<Store> => (await store.connect()).as('utf8', 'utf8');
+const readValues = (harness: ShardedHarness, keys: string) =>
+  harness.runUntilDone(Promise.all([...keys].map((key) => harness.textKv.get(key))));
+const connectClient = async (harness: ShardedHarness): Promise<Store> => (await harness.connect()).as('utf8', 'utf8');
 const RESOLUTION_STEPS = [isTxnStep(COMMAND.resolve), isTxnStep(COMMAND.decide)];
 
 test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
-  await using store = await openDisjointShards(5201);
-  const kv = store.textKv;
+  await using harness = await openDisjointShards(5201);
+  const kv = harness.textKv;
   const reads = [
     () => kv.get('1'),
     (minRevision: number) => kv.get('1', { consistency: 'stale', minRevision }),
@@ -47,166 +47,166 @@ test('a read after the response sees the transaction, even if the participant ha
     async () => (await kv.scan({ lt: '5', limit: 1 })[Symbol.asyncIterator]().next()).value.value,
   ];
   for (const [i, read] of reads.entries()) {
-    delayMessages(store, RESOLUTION_STEPS, [200]);
-    const done = await store.runUntilDone(incrementAll(kv, '17'));
-    assert.equal(await store.runUntilDone(read(done.ok ? done.revision : 0)), String(i + 1));
+    delayMessages(harness, RESOLUTION_STEPS, [200]);
+    const done = await harness.runUntilDone(incrementAll(kv, '17'));
+    assert.equal(await harness.runUntilDone(read(done.ok ? done.revision : 0)), String(i + 1));
   }
 });
 
 test('all keys of a transaction get one revision, higher than their earlier revisions and lower than their later ones', async () => {
-  await using store = await ShardedHarness.open({ seed: 5202, nodes: 3, splits: '5' });
-  const kv = store.textKv;
+  await using harness = await ShardedHarness.open({ seed: 5202, nodes: 3, splits: '5' });
+  const kv = harness.textKv;
   const put = async (key: string) => (await kv.put(key, '0')).revision;
   for (const busyKey of '17') {
-    const before = await store.runUntilDone(Promise.all([...busyKey.repeat(5_000)].map(put)));
-    const done = await store.runUntilDone(incrementAll(kv, '17', 500));
+    const before = await harness.runUntilDone(Promise.all([...busyKey.repeat(5_000)].map(put)));
+    const done = await harness.runUntilDone(incrementAll(kv, '17', 500));
     assert.ok(done.ok && done.revision > Math.max(...before));
     for (const key of '17') {
-      assert.equal((await store.runUntilDone(kv.getEntry(key, { timeoutMs: 500 })))?.revision, done.revision);
-      assert.ok((await store.runUntilDone(put(key))) > done.revision);
+      assert.equal((await harness.runUntilDone(kv.getEntry(key, { timeoutMs: 500 })))?.revision, done.revision);
+      assert.ok((await harness.runUntilDone(put(key))) > done.revision);
     }
   }
 });
 
 test('a read set that arrives after its participant requested an abort is not used', async () => {
-  await using store = await openDisjointShards(5203);
-  const other = await connectClient(store);
+  await using harness = await openDisjointShards(5203);
+  const other = await connectClient(harness);
   const delayedCount = delayMessages(
-    store,
+    harness,
     [(from, frame) => isParticipantResponse(from, frame) && frame.length > 150], // Large enough to hold a read set.
     [800],
   );
-  const delayedTransaction = incrementAll(store.textKv, '17');
-  await store.runUntil(() => delayedCount() > 0, 'the prepare response');
-  await store.runUntilDone(Promise.all([delayedTransaction, other.increment('1', 10)]));
-  assert.deepEqual(await readValues(store, '17'), ['11', '1']);
+  const delayedTransaction = incrementAll(harness.textKv, '17');
+  await harness.runUntil(() => delayedCount() > 0, 'the prepare response');
+  await harness.runUntilDone(Promise.all([delayedTransaction, other.increment('1', 10)]));
+  assert.deepEqual(await readValues(harness, '17'), ['11', '1']);
 });
 
 test('a coordinator with slow disks still forgets the finished transaction', async () => {
-  await using store = await openDisjointShards(5230);
+  await using harness = await openDisjointShards(5230);
   const stall = (isStalled: boolean) => {
-    for (const id of COORDINATOR.nodes) store.sim.node(id).isDiskStalled = isStalled;
+    for (const id of COORDINATOR.nodes) harness.sim.node(id).isDiskStalled = isStalled;
   };
   // Drop abort requests, which would make the coordinator check the transaction again.
-  delayMessages(store, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
+  delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   stall(true);
-  const slow = incrementAll(store.textKv, '17');
-  await store.runFor(700);
+  const slow = incrementAll(harness.textKv, '17');
+  await harness.runFor(700);
   stall(false);
-  await store.runUntilDone(slow);
-  await waitForNoTransactions(store);
+  await harness.runUntilDone(slow);
+  await waitForNoTransactions(harness);
 });
 
 test('a participant stays locked while the coordinator waits for another participant', async () => {
-  await using store = await openDisjointShards(5204);
-  await store.runUntilDone(store.cluster.split('2'));
-  await moveShard(store, '3', PARTICIPANT.nodes);
-  delayMessages(store, [isTxnStep(COMMAND.prepare)], [800]);
+  await using harness = await openDisjointShards(5204);
+  await harness.runUntilDone(harness.cluster.split('2'));
+  await moveShard(harness, '3', PARTICIPANT.nodes);
+  delayMessages(harness, [isTxnStep(COMMAND.prepare)], [800]);
   // The client has not learned of the split, but picks the same coordinator.
-  await store.runUntilDone(incrementAll(store.textKv, '137'));
-  assert.deepEqual(await readValues(store, '137'), ['1', '1', '1']);
+  await harness.runUntilDone(incrementAll(harness.textKv, '137'));
+  assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
 });
 
 test('delayed duplicates of the prepare and resolve steps do not restore an old value', async () => {
-  await using store = await openDisjointShards(5205);
-  delayMessages(store, [isTxnStep(COMMAND.prepare), isTxnStep(COMMAND.resolve)], [0.3, 300], 2);
-  await store.runUntilDone(incrementAll(store.textKv, '17'));
-  await store.runUntilDone(store.textKv.put('1', 'later'));
-  await store.runFor(400);
-  await waitForNoTransactions(store);
-  assert.deepEqual(await readValues(store, '17'), ['later', '1']);
+  await using harness = await openDisjointShards(5205);
+  delayMessages(harness, [isTxnStep(COMMAND.prepare), isTxnStep(COMMAND.resolve)], [0.3, 300], 2);
+  await harness.runUntilDone(incrementAll(harness.textKv, '17'));
+  await harness.runUntilDone(harness.textKv.put('1', 'later'));
+  await harness.runFor(400);
+  await waitForNoTransactions(harness);
+  assert.deepEqual(await readValues(harness, '17'), ['later', '1']);
 });
 
 test('locked keys that a split moves to a child shard still receive the writes of the transaction', async () => {
-  await using store = await openDisjointShards(5206);
-  delayMessages(store, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
-  await store.runUntilDone(incrementAll(store.textKv, '137'));
-  await store.runUntilDone(store.cluster.split('2'));
-  await moveShard(store, '3', PARTICIPANT.nodes);
-  await store.runFor(2_000);
+  await using harness = await openDisjointShards(5206);
+  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  await harness.runUntilDone(incrementAll(harness.textKv, '137'));
+  await harness.runUntilDone(harness.cluster.split('2'));
+  await moveShard(harness, '3', PARTICIPANT.nodes);
+  await harness.runFor(2_000);
   // Drop abort requests, so that the coordinator must find the moved keys itself.
-  delayMessages(store, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
-  await store.runFor(3_000);
-  delayMessages(store, [], []); // Deliver all messages again.
-  assert.deepEqual(await readValues(store, '137'), ['1', '1', '1']);
-  await waitForNoTransactions(store);
+  delayMessages(harness, [isTxnStep(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
+  await harness.runFor(3_000);
+  delayMessages(harness, [], []); // Deliver all messages again.
+  assert.deepEqual(await readValues(harness, '137'), ['1', '1', '1']);
+  await waitForNoTransactions(harness);
 });
 
 test('a transaction is applied once and unlocks its keys when either leader crashes at any step', async () => {
-  await using store = await openDisjointShards(5207);
+  await using harness = await openDisjointShards(5207);
   let done = 0;
   for (const { key } of [COORDINATOR, PARTICIPANT]) {
     for (const message of [isTxnStep(COMMAND.prepare), isParticipantResponse, isTxnStep(COMMAND.resolve)]) {
-      const { leader } = await shardOf(store, key);
-      const delayedCount = delayMessages(store, [message], [50]);
-      const call = incrementAll(store.textKv, '17');
-      await store.runUntil(() => delayedCount() > 0, 'the step to be sent');
-      await store.crash(leader);
-      await store.runUntilDone(call);
-      await waitForNoTransactions(store);
-      assert.deepEqual(await readValues(store, '17'), Array(2).fill(String(++done)));
-      await store.start(leader);
-      await store.runFor(2_000);
+      const { leader } = await shardOf(harness, key);
+      const delayedCount = delayMessages(harness, [message], [50]);
+      const call = incrementAll(harness.textKv, '17');
+      await harness.runUntil(() => delayedCount() > 0, 'the step to be sent');
+      await harness.crash(leader);
+      await harness.runUntilDone(call);
+      await waitForNoTransactions(harness);
+      assert.deepEqual(await readValues(harness, '17'), Array(2).fill(String(++done)));
+      await harness.start(leader);
+      await harness.runFor(2_000);
     }
   }
 });
 
 test('after all nodes restart, the new leaders resolve an orphaned transaction', async () => {
-  await using store = await openDisjointShards(5208);
-  delayMessages(store, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
-  await store.runUntilDone(incrementAll(store.textKv, '17'));
-  await store.crash(...store.sim.ids);
-  delayMessages(store, [], []); // Deliver all messages again.
-  await store.start(...store.sim.ids);
-  await store.runFor(5_000);
-  await waitForNoTransactions(store);
-  assert.deepEqual(await readValues(store, '17'), ['1', '1']);
+  await using harness = await openDisjointShards(5208);
+  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  await harness.runUntilDone(incrementAll(harness.textKv, '17'));
+  await harness.crash(...harness.sim.ids);
+  delayMessages(harness, [], []); // Deliver all messages again.
+  await harness.start(...harness.sim.ids);
+  await harness.runFor(5_000);
+  await waitForNoTransactions(harness);
+  assert.deepEqual(await readValues(harness, '17'), ['1', '1']);
 });
 
 test('a shard without a quorum blocks only the transactions that use it', async () => {
-  await using store = await openDisjointShards(5209);
-  await store.runUntilDone(store.cluster.split('8'));
-  await moveShard(store, '9', COORDINATOR.nodes);
-  await readValues(store, '9');
-  await store.crash(1, 2);
-  const rejection = assert.rejects(incrementAll(store.textKv, '18', 8_000), { outcome: 'not-applied' });
-  await store.runUntilDone(Promise.all([rejection, incrementAll(store.textKv, '79', 4_000)]));
-  assert.deepEqual(await readValues(store, '789'), ['1', undefined, '1']);
+  await using harness = await openDisjointShards(5209);
+  await harness.runUntilDone(harness.cluster.split('8'));
+  await moveShard(harness, '9', COORDINATOR.nodes);
+  await readValues(harness, '9');
+  await harness.crash(1, 2);
+  const rejection = assert.rejects(incrementAll(harness.textKv, '18', 8_000), { outcome: 'not-applied' });
+  await harness.runUntilDone(Promise.all([rejection, incrementAll(harness.textKv, '79', 4_000)]));
+  assert.deepEqual(await readValues(harness, '789'), ['1', undefined, '1']);
 });
 
 test('conflicting transactions with different coordinators, and single-key calls on their keys, all make progress', async () => {
-  await using store = await ShardedHarness.open({ seed: 5210, nodes: 3 });
+  await using harness = await ShardedHarness.open({ seed: 5210, nodes: 3 });
   const calls = [
     ...['02', '204', '8640', '620'].map((keys) => (kv: Store) => incrementAll(kv, keys, 500)),
     (kv: Store) => kv.increment('0', 1, { timeoutMs: 500 }),
     (kv: Store) => kv.get('0', { timeoutMs: 500 }),
   ];
   const clients: Store[] = [];
-  for (const _ of calls) clients.push(await connectClient(store));
+  for (const _ of calls) clients.push(await connectClient(harness));
   const repeat = async (call: (kv: Store) => Promise<unknown>, i: number) => {
     for (let n = 0; n < 60; n++) await call(clients[i] as Store);
   };
-  await store.runUntilDone(Promise.all(calls.map(repeat)));
-  assert.deepEqual(await readValues(store, '02468'), ['300', '180', '120', '120', '60']);
+  await harness.runUntilDone(Promise.all(calls.map(repeat)));
+  assert.deepEqual(await readValues(harness, '02468'), ['300', '180', '120', '120', '60']);
 });
 
 test('a transaction succeeds when its read set and write set span many log entries', async () => {
-  await using store = await ShardedHarness.open({ seed: 5211, nodes: 1, splits: '6' });
+  await using harness = await ShardedHarness.open({ seed: 5211, nodes: 1, splits: '6' });
   const [keys, large] = [[...'0123457'], 'x'.repeat(LIMITS.valueBytesMax - 2)];
-  for (const key of keys) await store.runUntilDone(store.textKv.put(key, large));
-  const append = (value: string) => store.textKv.transact(keys.map((key) => ({ append: key, value })));
-  await store.runUntilDone(
+  for (const key of keys) await harness.runUntilDone(harness.textKv.put(key, large));
+  const append = (value: string) => harness.textKv.transact(keys.map((key) => ({ append: key, value })));
+  await harness.runUntilDone(
     Promise.all([append('a'), append('b'), assert.rejects(append('c'), { code: 'ERAFT_OUT_OF_RANGE' })]),
   );
-  for (const value of await readValues(store, keys.join(''))) assert.ok(value === `${large}ab`);
-  await waitForNoTransactions(store);
+  for (const value of await readValues(harness, keys.join(''))) assert.ok(value === `${large}ab`);
+  await waitForNoTransactions(harness);
 });
 
 test('a prepare step sent by a client is rejected', async () => {
-  await using store = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
+  await using harness = await ShardedHarness.open({ seed: 5212, nodes: 1, splits: '5' });
   const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', {
     value: encodeLockRequests(['1'], () => true),
     number: 99,
   });
-  assert.equal(new FrameClient(store.sim).call(1, prepareFrame).kind, 'error');
+  assert.equal(new FrameClient(harness.sim).call(1, prepareFrame).kind, 'error');
 });

@@ -14,28 +14,28 @@ const options = { timeoutMs: LONG_TIMEOUT_MS };
 for (const seed of seeds(4401)) {
   const title = 'Unreliable1: reads and appends between membership changes, with message loss';
   seededTest(`${title}: ${EXPECTED_RESULT}`, seed, async () => {
-    await using store = await ShardedHarness.open({ seed, nodes: 3 });
-    store.unreliable = true;
-    const checker = new AppendChecker(store);
+    await using harness = await ShardedHarness.open({ seed, nodes: 3 });
+    harness.unreliable = true;
+    const checker = new AppendChecker(harness);
     await checker.append();
-    for (let i = 0; i < 3; i++) await store.addNode();
-    await store.removeNodes(1);
+    for (let i = 0; i < 3; i++) await harness.addNode();
+    await harness.removeNodes(1);
     for (let i = 0; i < 10; i++) await checker.checkAndAppend();
-    await store.removeNodes(2);
+    await harness.removeNodes(2);
     for (let i = 0; i < 10; i++) await checker.check();
-    store.unreliable = false;
+    harness.unreliable = false;
   });
 }
 
 for (const seed of seeds(4411)) {
   const title = 'Unreliable2: appends during membership changes, with message loss';
   seededTest(`${title}: ${EXPECTED_RESULT}`, seed, async () => {
-    await using store = await ShardedHarness.open({ seed, nodes: 3 });
-    store.unreliable = true;
-    const checker = new AppendChecker(store);
+    await using harness = await ShardedHarness.open({ seed, nodes: 3 });
+    harness.unreliable = true;
+    const checker = new AppendChecker(harness);
     checker.start();
-    await changeMembership(store);
-    store.unreliable = false;
+    await changeMembership(harness);
+    harness.unreliable = false;
     await checker.stop();
   });
 }
@@ -44,13 +44,13 @@ for (const seed of seeds(4421)) {
   const title =
     'Unreliable3: ten clients on random keys see a linearizable history under membership changes and message loss';
   seededTest(title, seed, async () => {
-    await using store = await ShardedHarness.open({ seed, nodes: 3 });
-    const clients = [store.textKv];
-    while (clients.length < 10) clients.push((await store.connect()).as('utf8', 'utf8'));
-    store.unreliable = true;
-    const workload = new RandomKeyWorkload(store, clients);
-    await changeMembership(store);
-    store.unreliable = false;
+    await using harness = await ShardedHarness.open({ seed, nodes: 3 });
+    const clients = [harness.textKv];
+    while (clients.length < 10) clients.push((await harness.connect()).as('utf8', 'utf8'));
+    harness.unreliable = true;
+    const workload = new RandomKeyWorkload(harness, clients);
+    await changeMembership(harness);
+    harness.unreliable = false;
     const history = await workload.stop();
     assert.ok(history.length > 200, `only ${history.length} operations completed`);
     const verdict = checkHistory(history);
@@ -58,12 +58,12 @@ for (const seed of seeds(4421)) {
   });
 }
 
-async function changeMembership(store: ShardedHarness): Promise<void> {
-  await store.runFor(150);
-  for (let i = 0; i < 3; i++) await store.addNode();
-  await store.runFor(500);
-  const removals = [1, 2].map((id) => store.cluster.remove(id, options));
-  await store.runFor(500);
-  await store.addNode();
-  await store.runUntilDone(Promise.all(removals));
+async function changeMembership(harness: ShardedHarness): Promise<void> {
+  await harness.runFor(150);
+  for (let i = 0; i < 3; i++) await harness.addNode();
+  await harness.runFor(500);
+  const removals = [1, 2].map((id) => harness.cluster.remove(id, options));
+  await harness.runFor(500);
+  await harness.addNode();
+  await harness.runUntilDone(Promise.all(removals));
 }

@@ -125,8 +125,8 @@ export const rollBackDirectory: Fault = (sim) => {
   const { faultBudget, prng } = sim;
   // `kvNode` is the node's process, and is null while the node is down.
   const candidates = sim.nodes.filter((node) => node.kvNode !== null && faultBudget.canLoseDisk(node));
-  const members = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
-  const peersOf = (node: SimulatedNode) => members.filter((other) => other !== node && !other.wiped);
+  const stableMembers = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
+  const peersOf = (node: SimulatedNode) => stableMembers.filter((other) => other !== node && !other.wiped);
   const readyToRollBack = candidates.filter((node) => node.isRollbackDetectableBy(peersOf(node)));
   const withoutCopy = candidates.filter((node) => !node.hasCopy);
   const [rollbackVictim] = readyToRollBack;

@@ -8,7 +8,7 @@ import { healLinks, type Link, partitionClients, partitionLinks, peersOf } from 
 /** How many election timeouts to wait for the next leader before a series of isolations ends. */
 const LEADER_WAIT_TIMEOUTS = 10;
 const POLL_MS = 1;
-const ROUNDS_MAX = 5;
+const ISOLATIONS_MAX = 5;
 
 function allLinksOf(sim: SimulationContext, id: number): Link[] {
   return peersOf(sim, id).flatMap((other) => [[id, other] as const, [other, id] as const]);
@@ -45,21 +45,21 @@ export const isolateSuccessiveLeaders: Fault = (sim) => {
   const first = newestLeader(sim, group);
   if (first === null || sim.nodes.length < 2) return null;
   const { prng, options } = sim;
-  const rounds = 2 + prng.below(ROUNDS_MAX - 1);
+  const isolationCount = 2 + prng.below(ISOLATIONS_MAX - 1);
   awaitNextLeader(sim, {
     group,
-    rounds,
+    isolationsLeft: isolationCount,
     waitUntil: leaderDeadline(sim),
     previousTerm: 0,
     healPrevious: () => undefined,
   });
-  return `${rounds} successive leaders of group ${group} are isolated, starting with node ${first.id} (election timeout ${options.electionTimeoutMs} ms)`;
+  return `${isolationCount} successive leaders of group ${group} are isolated, starting with node ${first.id} (election timeout ${options.electionTimeoutMs} ms)`;
 };
 
 interface IsolationSeries {
   readonly group: number;
   /** The number of leaders that remain to be isolated. */
-  readonly rounds: number;
+  readonly isolationsLeft: number;
   /** The virtual time at which to stop waiting for the next leader, in ms. */
   readonly waitUntil: number;
   /** The term of the previously isolated leader. */
@@ -70,10 +70,10 @@ interface IsolationSeries {
 
 function awaitNextLeader(sim: SimulationContext, series: IsolationSeries): void {
   const { prng, options } = sim;
-  const { group, rounds, waitUntil, previousTerm, healPrevious } = series;
+  const { group, isolationsLeft, waitUntil, previousTerm, healPrevious } = series;
   const leader = newestLeader(sim, group);
   const term = raftOf(leader, group)?.term ?? 0;
-  if (rounds === 0 || sim.now() > waitUntil) healPrevious();
+  if (isolationsLeft === 0 || sim.now() > waitUntil) healPrevious();
   else if (leader === null || term <= previousTerm) {
     // Poll often enough to catch a new leader before its followers learn of it.
     sim.schedule(POLL_MS + options.latencyMs, () => awaitNextLeader(sim, series));
@@ -87,7 +87,7 @@ function isolateLeader(
   sim: SimulationContext,
   leader: SimulatedNode,
   term: number,
-  { group, rounds, healPrevious }: IsolationSeries,
+  { group, isolationsLeft, healPrevious }: IsolationSeries,
 ): void {
   const { prng } = sim;
   const links = allLinksOf(sim, leader.id);
@@ -102,7 +102,7 @@ function isolateLeader(
   };
   awaitNextLeader(sim, {
     group,
-    rounds: rounds - 1,
+    isolationsLeft: isolationsLeft - 1,
     waitUntil: leaderDeadline(sim),
     previousTerm: term,
     healPrevious: heal,

@@ -56,7 +56,7 @@ function compact(node: SimulatedNode): void {
   });
 }
 
-const WAIT_FOR_ACTIVITY_MS = 2_000;
+const WAIT_FOR_BUSY_NODE_MS = 2_000;
 
 /**
  * Waits for a node to campaign or install a snapshot, which takes several disk operations, and cuts its power in the
@@ -65,7 +65,7 @@ const WAIT_FOR_ACTIVITY_MS = 2_000;
 export const crashWhenBusy: Fault = (sim) => {
   // `diskMs` is the typical duration of one disk operation.
   const { diskMs } = sim.options;
-  const deadline = sim.now() + WAIT_FOR_ACTIVITY_MS;
+  const deadline = sim.now() + WAIT_FOR_BUSY_NODE_MS;
   const poll = (): void => {
     const victim = sim.nodes.find(({ running, raft }) => running && isBusy(raft));
     if (victim !== undefined) {

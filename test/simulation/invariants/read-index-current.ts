@@ -22,13 +22,14 @@ export class ReadIndexCurrent implements Invariant {
     // The group's commit index at the time of each ReadIndex request, by request id (the request's `context`).
     const commitAtRequest = new Map<number, number>();
     const [originalReadIndex, originalReady] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
-    raft.readIndex = (context) => {
-      commitAtRequest.set(context, this.#context.committed.length);
-      return originalReadIndex(context);
+    raft.readIndex = (requestId) => {
+      commitAtRequest.set(requestId, this.#context.committed.length);
+      return originalReadIndex(requestId);
     };
     raft.ready = () => {
       const ready = originalReady();
-      for (const { context, index } of ready.reads) this.#check(id, index, commitAtRequest.get(context) ?? 0);
+      for (const { context: requestId, index } of ready.reads)
+        this.#check(id, index, commitAtRequest.get(requestId) ?? 0);
       return ready;
     };
   }

@@ -27,7 +27,7 @@ export class RejectedNotApplied implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;
   readonly #batches = new Map<string, BatchState>(); // keyed by `group/session/sequence`
   readonly #requests = new WeakMap<object, Map<number, string>>(); // batch ids, by connection and request id
-  #hasShards = false;
+  #hasSplit = false;
 
   constructor(context: Pick<GroupContext, 'fail'>) {
     this.#context = context;
@@ -68,7 +68,7 @@ export class RejectedNotApplied implements Invariant {
   }
 
   onSplit(): void {
-    this.#hasShards = true;
+    this.#hasSplit = true;
   }
 
   onBatchApplied(id: string): void {
@@ -79,7 +79,7 @@ export class RejectedNotApplied implements Invariant {
 
   /** Called when a replica submits entries to its WAL. */
   onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {
-    if (this.#hasShards) return;
+    if (this.#hasSplit) return;
     for (const sessionBatchId of batches) {
       const id = `${group}/${sessionBatchId}`;
       const batch = this.#getOrCreate(id);

@@ -55,7 +55,7 @@ export function dependencyOn(write: Footprint, next: Footprint): 'independent' |
 }
 
 /** Returns whether the order of two operations matters. */
-export function conflict(a: Footprint, b: Footprint): boolean {
+export function footprintsConflict(a: Footprint, b: Footprint): boolean {
   for (const key of a.writes) if (b.reads.has(key) || b.writes.has(key)) return true;
   for (const key of b.writes) if (a.reads.has(key)) return true;
   return false;

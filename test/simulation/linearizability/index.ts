@@ -144,7 +144,7 @@ function explainIllegal(
   history: History,
   steps: number,
 ): Failure {
-  const unanalyzed = partitionTasks(tasksOf(history)).find((item) =>
+  const partitionWithoutAnalysis = partitionTasks(tasksOf(history)).find((item) =>
     item.tasks.some((task) => task.op === result.blocked),
   );
   const tasksWithoutConstraints = partition.tasks.map((task) => ({
@@ -153,7 +153,7 @@ function explainIllegal(
     uniqueValuesSeen: [],
   }));
   let totalSteps = steps;
-  for (const retryPartition of [unanalyzed, { ...partition, tasks: tasksWithoutConstraints }]) {
+  for (const retryPartition of [partitionWithoutAnalysis, { ...partition, tasks: tasksWithoutConstraints }]) {
     if (retryPartition === undefined) continue;
     const retryModel = new Model(
       retryPartition.keys,

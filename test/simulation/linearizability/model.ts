@@ -144,7 +144,7 @@ export class Model {
   isConsistentRead(state: State, { op, output }: Task): boolean {
     const { input } = op;
     if (output === null) return true;
-    if (output.refused === true) return this.#mayReject(state, input);
+    if (output.refused === true) return this.#mayBeRefused(state, input);
     if (input.op === 'get') {
       return input.keys.every((key, keyIndex) => matchesObserved(this.entryAt(state, key), output.entries?.[keyIndex]));
     }
@@ -306,7 +306,7 @@ export class Model {
    * Returns whether the store may have refused this write because of the stored data. The size limits of appends and
    * range deletions are not modelled, so those may always be refused.
    */
-  #mayReject(state: State, input: Input): boolean {
+  #mayBeRefused(state: State, input: Input): boolean {
     if (input.op === 'deleteRange') return true;
     if (input.op === 'transact' && input.when.some((item) => !conditionHolds(this.entryAt(state, item.key), item)))
       return false;

@@ -29,7 +29,7 @@
 //   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
 // - A unique value, which its key can have only once, is not overwritten until all its observers are taken.
 import { EventList } from './event-list.js';
-import { conflict, dependencyOn, type Footprint, footprintOf } from './footprint.js';
+import { dependencyOn, type Footprint, footprintOf, footprintsConflict } from './footprint.js';
 import type { Operation } from './history.js';
 import type { Model, State } from './model.js';
 import type { Partition } from './partition.js';
@@ -62,7 +62,7 @@ interface Transition {
 interface Frame {
   readonly state: State;
   /** The read-only operations that were taken on entering the frame. */
-  readonly forced: readonly number[];
+  readonly takenReads: readonly number[];
   /** The unknown writes taken before this frame on which no operation depends yet. */
   readonly unusedWrites: readonly number[];
   readonly candidates: readonly number[];
@@ -203,25 +203,25 @@ class Search {
    *
    * @param unusedBefore - The unused writes before those operations are taken.
    */
-  #enter(state: State, pendingWrites: readonly number[]): boolean {
-    const forced: number[] = [];
+  #enter(state: State, unusedBefore: readonly number[]): boolean {
+    const takenReads: number[] = [];
     for (let taskIndex = this.#events.firstCall(); taskIndex >= 0; taskIndex = this.#events.callAfter(taskIndex)) {
       const task = this.#task(taskIndex);
       if (!task.isReadOnly) continue;
       this.#steps++;
       if (!this.#model.isConsistentRead(state, task)) continue;
       this.#take(taskIndex);
-      forced.push(taskIndex);
+      takenReads.push(taskIndex);
     }
     if (this.#requiredTaken === this.#requiredTotal) return true;
     const window = this.#events.window();
-    const unusedWrites = pendingWrites.filter(
-      (write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
+    const unusedWrites = unusedBefore.filter(
+      (write) => !takenReads.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'dependent'),
     );
     // Prune if a read has ended the run of unknown writes without depending on all of them.
-    const isRedundant = forced.length > 0 && unusedWrites.length > 0;
-    const candidates = !isRedundant && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
-    this.#frames.push({ state, forced, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
+    const hasUnusedRun = takenReads.length > 0 && unusedWrites.length > 0;
+    const candidates = !hasUnusedRun && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
+    this.#frames.push({ state, takenReads, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
     return false;
   }
 
@@ -258,9 +258,11 @@ class Search {
   #dependenciesOfFirstReturn(window: readonly number[]): number[] {
     const dependencies = new Set([this.#events.firstReturn()]);
     for (const later of dependencies) {
-      const needed = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
+      const missingPredecessor = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
       for (const taskIndex of window) {
-        if (needed === undefined ? this.#mayHaveToPrecede(taskIndex, later) : taskIndex === needed)
+        if (
+          missingPredecessor === undefined ? this.#mayHaveToPrecede(taskIndex, later) : taskIndex === missingPredecessor
+        )
           dependencies.add(taskIndex);
       }
     }
@@ -270,7 +272,10 @@ class Search {
   #mayHaveToPrecede(taskIndex: number, later: number): boolean {
     const [a, b] = [this.#footprints[taskIndex], this.#footprints[later]];
     return (
-      a !== undefined && b !== undefined && conflict(a, b) && this.#predecessors[taskIndex]?.includes(later) !== true
+      a !== undefined &&
+      b !== undefined &&
+      footprintsConflict(a, b) &&
+      this.#predecessors[taskIndex]?.includes(later) !== true
     );
   }
 
@@ -289,7 +294,7 @@ class Search {
   }
 
   /** Returns whether a write overwrites a unique value that a task not yet taken has observed. */
-  #overwritesAwaitedValue(before: State, after: State, taskIndex: number): boolean {
+  #overwritesValueStillNeeded(before: State, after: State, taskIndex: number): boolean {
     return before.entries.some((entry, keyIndex) => {
       if (entry === null || entry.uniqueValueId < 0 || after.entries[keyIndex] === entry) return false;
       const ownObservations = this.#uniqueValuesSeen[taskIndex]?.includes(entry.uniqueValueId) === true ? 1 : 0;
@@ -321,7 +326,7 @@ class Search {
       .nextStates(frame.state, this.#task(taskIndex), this.#nextKnownRevision(taskIndex))
       .flatMap((state): Transition[] => {
         const unusedWrites = this.#unusedWritesAfter(frame, taskIndex, state);
-        return unusedWrites === null || this.#overwritesAwaitedValue(frame.state, state, taskIndex)
+        return unusedWrites === null || this.#overwritesValueStillNeeded(frame.state, state, taskIndex)
           ? []
           : [{ state, unusedWrites }];
       });
@@ -329,7 +334,7 @@ class Search {
 
   #backtrack(frame: Frame): void {
     this.#recordDeadEnd(frame.state);
-    for (const taskIndex of frame.forced.toReversed()) this.#undoTake(taskIndex);
+    for (const taskIndex of frame.takenReads.toReversed()) this.#undoTake(taskIndex);
     this.#frames.pop();
   }
 

@@ -36,7 +36,7 @@ export class PlacementChanger {
    * The shard layout (each shard's range and nodes) from the most recent response. The API calls it a `Configuration`,
    * and numbers its versions.
    */
-  #shardMap: Configuration = { number: 0, shards: [] };
+  #layout: Configuration = { number: 0, shards: [] };
   #inFlight = 0;
   #isStopped = false;
 
@@ -47,7 +47,7 @@ export class PlacementChanger {
   /** Starts sending requests, with an empty layout. */
   start(): void {
     this.#isStopped = false;
-    this.#shardMap = { number: 0, shards: [] };
+    this.#layout = { number: 0, shards: [] };
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
@@ -90,7 +90,7 @@ export class PlacementChanger {
    */
   #drawRequest(): PlacementRequest {
     const { prng, splitKeys } = this.#deps;
-    const { shards } = this.#shardMap;
+    const { shards } = this.#layout;
     if (shards.length === 0 || (shards.length < SHARDS_MAX && prng.chance(0.3)))
       return { type: 'split', key: Buffer.from(prng.pick(splitKeys)).toString('base64') };
     const { shard, nodes } = prng.pick(shards);
@@ -123,7 +123,7 @@ export class PlacementChanger {
       this.#inFlight--;
       const kind = response?.[0] ?? 0;
       if (response !== null && kind === FRAME.configuration)
-        this.#shardMap = decodeConfiguration(frameBody(response.slice()));
+        this.#layout = decodeConfiguration(frameBody(response.slice()));
       const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
       trace(`${description}: ${result}`);
     });

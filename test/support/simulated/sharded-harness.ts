@@ -50,7 +50,7 @@ export class ShardedHarness implements AsyncDisposable {
       nodes: () => this.sim.nodes,
       checker: { onRequest: () => undefined, onResponse: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      onPromiseSettled: () => undefined, // `runUntil` already lets promises settle every millisecond
+      requestMicrotaskDrain: () => undefined, // `runUntil` already lets promises settle every millisecond
     });
   }
 

@@ -50,14 +50,14 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
    * The implementation of a subcommand. Calling it validates the arguments, before any connection is made. In the
    * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
    */
-  type ArgumentParser = (...args: string[]) => {
+  type Subcommand = (...args: string[]) => {
     readonly execute: (client: Client) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };
   const addSubcommand = (
     usage: string,
     description: string,
-    parseArguments: ArgumentParser,
+    prepare: Subcommand,
     timeoutMs = DEFAULT_TIMEOUT_MS,
   ): void => {
     const command = addClientFlags(nodeCommand.command(usage).description(description), timeoutMs).option(
@@ -67,7 +67,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     command.action(() =>
       run(async () => {
         const flags = command.opts<NodeFlags>();
-        const { execute, warning } = parseArguments(...command.args);
+        const { execute, warning } = prepare(...command.args);
         const nodes = await runClusterChange(flags, io, execute, timeoutMs);
         const voters = nodes.filter(({ role }) => role === 'voter').length;
         const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
@@ -78,20 +78,20 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     );
   };
   const parseNodeId = (name: string, argument = ''): number => integerArgument(name, argument, 1, UINT32_MAX);
-  const list: ArgumentParser = () => ({ execute: (client) => client.cluster.nodes() });
-  const remove: ArgumentParser = (argument) => {
+  const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
+  const remove: Subcommand = (argument) => {
     const id = parseNodeId('<id>', argument);
     return { execute: (client) => client.cluster.remove(id) };
   };
-  const replace: ArgumentParser = (argument, replacement) => {
+  const replace: Subcommand = (argument, replacement) => {
     const [id, replacementId] = [parseNodeId('<id>', argument), parseNodeId('<by>', replacement)];
     return { execute: (client) => client.cluster.replace(id, replacementId) };
   };
-  const lead: ArgumentParser = (argument) => {
+  const lead: Subcommand = (argument) => {
     const id = parseNodeId('<id>', argument);
     return { execute: (client) => client.cluster.lead(id) };
   };
-  const setVoters: ArgumentParser = (argument = '') => {
+  const setVoters: Subcommand = (argument = '') => {
     const count = oddCountArgument('<count>', argument);
     const warning = (voters: number): string =>
       voters > count ? `eraft: the cluster still has ${voters} voters: ${REDUCE_VOTERS_ADVICE}\n` : '';

@@ -59,11 +59,11 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
    * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
    * function that does the work.
    */
-  type ArgumentParser = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
+  type Subcommand = (flags: ShardFlags, args: readonly string[]) => (client: Client) => Promise<Configuration>;
   const addSubcommand = (
     usage: string,
     description: string,
-    parseArguments: ArgumentParser,
+    prepare: Subcommand,
     timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS,
   ): Command => {
     const command = addClientFlags(shardCommand.command(usage).description(description), timeoutMs).option(
@@ -73,7 +73,7 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     return command.action(() =>
       run(async () => {
         const flags = command.opts<ShardFlags>();
-        const configuration = await runClusterChange(flags, io, parseArguments(flags, command.args), timeoutMs);
+        const configuration = await runClusterChange(flags, io, prepare(flags, command.args), timeoutMs);
         const warnings = configuration.shards.flatMap(underReplicationWarning);
         if (warnings.length > 0) await write(io.stderr, warnings.join(''));
         const json = `${JSON.stringify(configurationJson(configuration), null, 2)}\n`;
@@ -85,15 +85,15 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
       }),
     );
   };
-  const list: ArgumentParser = ({ at }) => {
+  const list: Subcommand = ({ at }) => {
     const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
     return (client) => client.cluster.shards({ at: configurationNumber });
   };
-  const split: ArgumentParser = ({ hexKey }, [argument = '']) => {
+  const split: Subcommand = ({ hexKey }, [argument = '']) => {
     const key = keyFromArgument(argument, hexKey);
     return (client) => client.cluster.split(key);
   };
-  const move: ArgumentParser = ({ force }, [argument = '', ...nodes]) => {
+  const move: Subcommand = ({ force }, [argument = '', ...nodes]) => {
     const id = parseId('<shard>', argument);
     const targetNodes = [...new Set(nodes.map((node) => parseId('<nodes>', node)))];
     return async (client) => {
@@ -101,14 +101,14 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
       return client.cluster.move(id, targetNodes);
     };
   };
-  const lead: ArgumentParser = (_, [argument = '', nodeArgument = '']) => {
+  const lead: Subcommand = (_, [argument = '', nodeArgument = '']) => {
     const [id, node] = [parseId('<shard>', argument), parseId('<node>', nodeArgument)];
     return async ({ cluster }) => {
       await cluster.lead(node, { shard: id });
       return cluster.shards();
     };
   };
-  const release: ArgumentParser = (_, [argument = '']) => {
+  const release: Subcommand = (_, [argument = '']) => {
     const id = parseId('<shard>', argument);
     return (client) => client.cluster.release(id);
   };

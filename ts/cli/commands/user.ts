@@ -40,9 +40,9 @@ interface CommandOutput {
  * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
  * function that does the work. `name` is the user name. An argument that the subcommand does not take is empty.
  */
-type ArgumentParser = (flags: UserFlags, name: string, id: string) => (users: Users) => Promise<CommandOutput>;
+type Subcommand = (flags: UserFlags, name: string, tokenId: string) => (users: Users) => Promise<CommandOutput>;
 
-function addPermissionFlags(command: Command): Command {
+function addRightsFlags(command: Command): Command {
   const collect = (prefix: string, previous: string[] = []): string[] => [...previous, prefix];
   command
     .option(
@@ -59,7 +59,7 @@ function addPermissionFlags(command: Command): Command {
   return command;
 }
 
-function parsePermissions(flags: UserFlags): Rights {
+function parseRights(flags: UserFlags): Rights {
   const { read = [], write = [], monitor = false, admin = false, certificate = false } = flags;
   if (read.length + write.length === 0 && !monitor && !admin)
     throw new UsageError(
@@ -138,40 +138,39 @@ function whoamiOutput(identity: Whoami): CommandOutput {
 
 const successOutput = (notice: string): CommandOutput => ({ json: { ok: true }, text: '', notice });
 
-const add: ArgumentParser = (flags, name) => {
-  const [permissions, times] = [parsePermissions(flags), parseTokenTimes(flags)];
-  if (permissions.certificate && times.ttlMs !== undefined)
+const add: Subcommand = (flags, name) => {
+  const [rights, times] = [parseRights(flags), parseTokenTimes(flags)];
+  if (rights.certificate && times.ttlMs !== undefined)
     throw new UsageError(
       '--certificate and --expires cannot be combined',
       'no token is issued for a user that is added with --certificate',
       'remove --expires',
     );
   return async (users) => {
-    const user = await users.add(name, permissions);
-    return permissions.certificate ? userOutput(user) : issuedTokenOutput(name, await users.issue(name, times));
+    const user = await users.add(name, rights);
+    return rights.certificate ? userOutput(user) : issuedTokenOutput(name, await users.issue(name, times));
   };
 };
 
-const set: ArgumentParser = (flags, name) => {
-  const permissions = parsePermissions(flags);
-  return async (users) => userOutput(await users.update(name, permissions));
+const set: Subcommand = (flags, name) => {
+  const rights = parseRights(flags);
+  return async (users) => userOutput(await users.update(name, rights));
 };
 
-const token: ArgumentParser = (flags, name) => {
+const token: Subcommand = (flags, name) => {
   const times = parseTokenTimes(flags);
   return async (users) => issuedTokenOutput(name, await users.issue(name, times));
 };
 
-const list: ArgumentParser = () => (users) => users.list().then((json) => ({ json, text: formatUsers(json) }));
-const revoke: ArgumentParser = (_, name, id) => (users) =>
-  users.revoke(name, id).then(() => successOutput(`revoked token ${id}`));
-const remove: ArgumentParser = (_, name) => (users) =>
-  users.remove(name).then(() => successOutput(`removed user ${name}`));
-const whoami: ArgumentParser = () => (users) => users.whoami().then(whoamiOutput);
+const list: Subcommand = () => (users) => users.list().then((json) => ({ json, text: formatUsers(json) }));
+const revoke: Subcommand = (_, name, tokenId) => (users) =>
+  users.revoke(name, tokenId).then(() => successOutput(`revoked token ${tokenId}`));
+const remove: Subcommand = (_, name) => (users) => users.remove(name).then(() => successOutput(`removed user ${name}`));
+const whoami: Subcommand = () => (users) => users.whoami().then(whoamiOutput);
 
 export function addUserCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const userCommand = program.command('user').description('manage users, their permissions and their tokens');
-  const addSubcommand = (usage: string, description: string, parseArguments: ArgumentParser): Command => {
+  const addSubcommand = (usage: string, description: string, prepare: Subcommand): Command => {
     const subcommand = addClientFlags(userCommand.command(usage).description(description)).option(
       '--json',
       'print JSON',
@@ -179,7 +178,7 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
     return subcommand.action(() =>
       run(async () => {
         const flags = subcommand.opts<UserFlags>();
-        const execute = parseArguments(flags, subcommand.args[0] ?? '', subcommand.args[1] ?? '');
+        const execute = prepare(flags, subcommand.args[0] ?? '', subcommand.args[1] ?? '');
         const { json, text, notice } = await withClient(flags, io, (client) => execute(client.users));
         if (notice !== undefined) await write(io.stderr, `eraft: ${notice}\n`);
         await write(io.stdout, flags.json === true ? `${JSON.stringify(json, null, 2)}\n` : text);
@@ -188,10 +187,10 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
     );
   };
   addSubcommand('list', 'list all users', list);
-  addPermissionFlags(
+  addRightsFlags(
     addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add),
   ).option(...EXPIRES_OPTION);
-  addPermissionFlags(
+  addRightsFlags(
     addSubcommand('set <name>', 'replace all permissions and quotas of a user; its tokens remain valid', set),
   );
   addSubcommand('token <name>', 'issue and print an additional token for a user', token)

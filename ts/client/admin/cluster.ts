@@ -193,12 +193,12 @@ export class ClusterAdmin implements Cluster {
   }
 
   async remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ type: 'remove', id: validateId(node, 'node') }, options);
+    return await this.#changeMembers({ type: 'remove', id: validatePositiveInteger(node, 'node') }, options);
   }
 
   async replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
     return await this.#changeMembers(
-      { type: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') },
+      { type: 'replace', id: validatePositiveInteger(node, 'node'), by: validatePositiveInteger(by, 'by') },
       options,
     );
   }
@@ -207,9 +207,9 @@ export class ClusterAdmin implements Cluster {
     validateOptionNames('lead', options, ['shard', ...CALL_OPTION_NAMES]);
     const { shard, ...callOptions } = options ?? {};
     if (shard === undefined)
-      return await this.#changeMembers({ type: 'lead', id: validateId(node, 'node') }, callOptions);
+      return await this.#changeMembers({ type: 'lead', id: validatePositiveInteger(node, 'node') }, callOptions);
     await this.#changePlacement(
-      { type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') },
+      { type: 'lead', shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') },
       callOptions,
     );
     // The change has been made, so an interrupted listing must not report it as not applied. Passing no options makes
@@ -234,7 +234,7 @@ export class ClusterAdmin implements Cluster {
     const { at, ...callOptions } = options ?? {};
     return await this.#sendPlacementRequest(
       'the request to list shards',
-      { type: 'shards', at: at === undefined ? at : validateId(at, 'at') },
+      { type: 'shards', at: at === undefined ? at : validatePositiveInteger(at, 'at') },
       callOptions,
     );
   }
@@ -249,17 +249,17 @@ export class ClusterAdmin implements Cluster {
 
   async move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration> {
     if (!Array.isArray(nodes)) throw new TypeError('nodes must be an array of node ids');
-    const targetNodes = [...new Set(nodes.map((node: number) => validateId(node, 'node')))];
+    const targetNodes = [...new Set(nodes.map((node: number) => validatePositiveInteger(node, 'node')))];
     if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
       throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${targetNodes.length}`);
     return await this.#changePlacement(
-      { type: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes },
+      { type: 'move', shard: validatePositiveInteger(shard, 'shard'), nodes: targetNodes },
       options,
     );
   }
 
   async release(shard: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changePlacement({ type: 'release', shard: validateId(shard, 'shard') }, options);
+    return await this.#changePlacement({ type: 'release', shard: validatePositiveInteger(shard, 'shard') }, options);
   }
 
   async setReplicas(count: number, options?: CallOptions): Promise<Configuration> {
@@ -335,7 +335,7 @@ export async function awaitAdminChange<T>(request: Promise<T>, options: CallOpti
   }
 }
 
-function validateId(value: number, name: string): number {
+function validatePositiveInteger(value: number, name: string): number {
   validateInteger(value, name, /* min */ 1);
   return value;
 }

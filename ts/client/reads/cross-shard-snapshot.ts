@@ -38,7 +38,7 @@ export class CrossShardSnapshotHandle {
   readonly #channel: Channel;
   readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
   readonly #isShortLived: boolean;
-  readonly #unpin: () => void;
+  readonly #unpinConnection: () => void;
 
   private constructor(channel: Channel, { id, shards }: CrossShardSnapshot, isShortLived: boolean) {
     this.#isShortLived = isShortLived;
@@ -52,7 +52,7 @@ export class CrossShardSnapshotHandle {
       shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },
     }));
     // Keep the client from switching to another node while the snapshot is open.
-    this.#unpin = channel.pinConnection();
+    this.#unpinConnection = channel.pinConnection();
   }
 
   /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
@@ -112,6 +112,6 @@ export class CrossShardSnapshotHandle {
         1,
         ignoreResponse(FRAME.crossShardSnapshotReply),
       );
-    this.#unpin();
+    this.#unpinConnection();
   }
 }

@@ -19,7 +19,7 @@ import {
 import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
 import { isNodeFailure, type ResponseHandler } from '../channel.js';
-import { GroupQuota, type InflightLimiter, StallDetector } from '../flow-control.js';
+import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
@@ -119,7 +119,7 @@ export class ReadPipeline implements ReadLocation {
   readonly #owner: ReadPipelineOwner;
   readonly #backoff: Backoff;
   /** Counts the unanswered batches, including those that wait for a retry. */
-  readonly #quota: GroupQuota;
+  readonly #quota: GroupInflight;
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
   /**
@@ -133,7 +133,7 @@ export class ReadPipeline implements ReadLocation {
     this.group = group;
     this.#deps = deps;
     this.#owner = owner;
-    this.#quota = new GroupQuota(owner.inflight);
+    this.#quota = new GroupInflight(owner.inflight);
     this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
   }
 
@@ -149,9 +149,9 @@ export class ReadPipeline implements ReadLocation {
   enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams): void {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     let openBatch = this.#currentBatch(shard, params);
-    if (!this.#encode(openBatch.scratch, keys)) {
+    if (!this.#tryEncode(openBatch.scratch, keys)) {
       openBatch = this.#startBatch(shard, params);
-      if (!this.#encode(openBatch.scratch, keys)) {
+      if (!this.#tryEncode(openBatch.scratch, keys)) {
         throw new EraftError(
           'ERAFT_BATCH_TOO_LARGE',
           `the keys of this call exceed the request limit of ${FRAME_BYTES_MAX} bytes; split it into smaller calls`,
@@ -179,7 +179,7 @@ export class ReadPipeline implements ReadLocation {
   }
 
   /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
-  #encode(scratch: ReadKeyBuffer, keys: readonly Bytes[]): boolean {
+  #tryEncode(scratch: ReadKeyBuffer, keys: readonly Bytes[]): boolean {
     const { keyCount: keysBefore, dataBytes: bytesBefore } = scratch;
     const { keyBytesMax } = this.#deps.channel.limits;
     try {
@@ -304,7 +304,7 @@ export class ReadPipeline implements ReadLocation {
     const keys = decodeReadKeys(frameBody(batch.frame));
     const { entries } = decodeReadResult(body);
     let index = 0;
-    let bytesLeft = 0;
+    let batchBytesLeft = 0;
     for (const call of batch.calls) {
       const start = index;
       index += call.keyCount;
@@ -319,13 +319,13 @@ export class ReadPipeline implements ReadLocation {
         this.#deps.pending.reject(call, responseTooLarge(bytes, this.#deps.channel.limits.frameBytesMax));
         continue;
       }
-      bytesLeft -= bytes;
-      if (bytesLeft < 0) {
+      batchBytesLeft -= bytes;
+      if (batchBytesLeft < 0) {
         this.#startBatch(batch.shard, batch.params);
-        bytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - bytes;
+        batchBytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - bytes;
       }
       this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
-      if (bytesLeft < 0) this.#startBatch(batch.shard, batch.params); // This read is so large that it needs a batch of its own.
+      if (batchBytesLeft < 0) this.#startBatch(batch.shard, batch.params); // This read is so large that it needs a batch of its own.
     }
     this.#deps.turn.scheduleEnd();
   }
@@ -338,9 +338,10 @@ export class ReadPipeline implements ReadLocation {
       return;
     }
     this.#lastError = error;
-    const isStale = batch.params.consistency === CONSISTENCY.stale;
+    const allowsStaleData = batch.params.consistency === CONSISTENCY.stale;
     // No return: this error is retryable, so the backoff below sends the new batches.
-    if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || isStale)) this.#splitBlockedBatch(batch);
+    if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
+      this.#splitBlockedBatch(batch);
     if (isRetryableRead(error)) {
       if (isNodeFailure(error)) this.#deps.channel.fail(error);
       this.#backoff.wait(() => this.flush());

@@ -109,12 +109,12 @@ async function* scanPages<K, V>(
   const { reverse } = plan;
   // No Raft group has id 0, so this `lastPage` does not constrain the first page.
   const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
-  let unpin: (() => void) | undefined;
+  let unpinConnection: (() => void) | undefined;
   const release = (): void => {
     if (state.readSnapshot !== undefined) releaseReadSnapshot(deps.channel, state.readSnapshot);
     state.crossShardSnapshot?.close();
-    unpin?.();
-    [state.readSnapshot, state.crossShardSnapshot, unpin] = [undefined, undefined, undefined];
+    unpinConnection?.();
+    [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
   };
   // Release the snapshot as soon as the signal aborts, because the caller may never request another page. A derived
   // signal avoids Node's leak warning about many listeners on one signal.
@@ -126,10 +126,10 @@ async function* scanPages<K, V>(
       const { page, shard, generation } = await traced(deps.traceSource, 'scan', /* key */ undefined, fetchNext);
       const { entries, lastKey, hasMore } = page;
       const { range, crossShardSnapshot } = state;
-      const holdsSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
-      state.readSnapshot = holdsSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
+      const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
+      state.readSnapshot = holdsReadSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
       // Keep the client from switching to another node while the snapshot is open.
-      if (holdsSnapshot) unpin ??= deps.channel.pinConnection();
+      if (holdsReadSnapshot) unpinConnection ??= deps.channel.pinConnection();
       state.limitLeft -= entries.length;
       state.lastPage = { group: shard.group, revision: page.revision };
       if (entries.length > 0) yield entries;
@@ -176,7 +176,11 @@ interface ScanState {
 }
 
 /** Returns the part of a cross-shard snapshot in which the scan of `range` continues. */
-function readSnapshotIn(crossShardSnapshot: CrossShardSnapshotHandle, range: Range, reverse: boolean): ReadSnapshot {
+function nextShardOfSnapshot(
+  crossShardSnapshot: CrossShardSnapshotHandle,
+  range: Range,
+  reverse: boolean,
+): ReadSnapshot {
   const shard = crossShardSnapshot.firstShardOf(range, reverse);
   if (shard === undefined) throw malformed('cross-shard snapshot that does not cover the requested range');
   return { id: crossShardSnapshot.id, shard, generation: crossShardSnapshot.generation };
@@ -206,7 +210,7 @@ async function fetchPage<K, V>(
     const readSnapshot =
       state.crossShardSnapshot === undefined
         ? state.readSnapshot
-        : readSnapshotIn(state.crossShardSnapshot, state.range, plan.reverse);
+        : nextShardOfSnapshot(state.crossShardSnapshot, state.range, plan.reverse);
     const shard = readSnapshot?.shard ?? shardMap.firstShardOf(state.range, plan.reverse);
     if (
       plan.snapshot &&

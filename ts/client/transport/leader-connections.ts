@@ -120,7 +120,7 @@ class LeaderConnection {
   #socket: NodeSocket | undefined;
   /** True if `send` was called since the last idle check. */
   #wasUsed = true;
-  #timer: Timer | undefined;
+  #idleTimer: Timer | undefined;
 
   constructor(address: string, options: LeaderConnectionsOptions, deliver: DeliverFrame, onIdle: () => void) {
     this.#address = address;
@@ -151,7 +151,7 @@ class LeaderConnection {
   }
 
   close(): void {
-    this.#timer?.cancel();
+    this.#idleTimer?.cancel();
     this.#backoff.cancel();
     this.#socket?.close();
   }
@@ -195,7 +195,7 @@ class LeaderConnection {
   }
 
   #scheduleIdleCheck(): void {
-    this.#timer = this.#options.clock.after(IDLE_MS, () => {
+    this.#idleTimer = this.#options.clock.after(IDLE_MS, () => {
       if (this.#wasUsed || this.#unanswered.size > 0) {
         this.#wasUsed = false;
         if (this.#socket !== undefined) this.#backoff.reset();

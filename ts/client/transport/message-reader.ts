@@ -4,13 +4,13 @@ import { isUtf8 } from 'node:buffer';
 export const OPCODE = { continuation: 0, text: 1, binary: 2, close: 8, ping: 9, pong: 10 } as const;
 const CONTROL_BYTES_MAX = 125;
 
-const FINAL = 0x80;
-const RESERVED = 0x70;
-const CONTROL = 0x08;
-const MASKED = 0x80;
-const INITIAL_BYTES = 64 * 1024;
+const FINAL_BIT = 0x80;
+const RESERVED_BITS = 0x70;
+const CONTROL_OPCODE_BIT = 0x08;
+const MASKED_BIT = 0x80;
+const INITIAL_BUFFER_BYTES = 64 * 1024;
 /** A buffer that grew beyond this size for a large message is released once it is empty. */
-const RETAINED_BYTES_MAX = 4 * INITIAL_BYTES;
+const RETAINED_BYTES_MAX = 4 * INITIAL_BUFFER_BYTES;
 const EMPTY = Buffer.alloc(0);
 
 /**
@@ -49,7 +49,7 @@ export interface MessageSink {
 export class MessageReader {
   readonly #bytesMax: number;
   readonly #sink: MessageSink;
-  #buffer = Buffer.allocUnsafeSlow(INITIAL_BYTES);
+  #buffer = Buffer.allocUnsafeSlow(INITIAL_BUFFER_BYTES);
   #bufferedBytes = 0;
   #stopped = false;
   /** This field and the next two describe the frame whose header was read last. */
@@ -118,7 +118,7 @@ export class MessageReader {
     const buffer = this.#buffer;
     const firstByte = buffer[offset] ?? 0;
     const secondByte = buffer[offset + 1] ?? 0;
-    this.#final = (firstByte & FINAL) !== 0;
+    this.#final = (firstByte & FINAL_BIT) !== 0;
     this.#opcode = firstByte & 0x0f;
     this.#headerBytes = 2;
     // The mask bit need not be cleared: a masked frame is rejected below.
@@ -133,9 +133,11 @@ export class MessageReader {
       this.#headerBytes = 10;
       length = buffer.readUInt32BE(offset + 2) * 2 ** 32 + buffer.readUInt32BE(offset + 6);
     }
-    if ((firstByte & RESERVED) !== 0) throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
-    if ((secondByte & MASKED) !== 0) throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
-    if ((this.#opcode & CONTROL) !== 0) {
+    if ((firstByte & RESERVED_BITS) !== 0)
+      throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
+    if ((secondByte & MASKED_BIT) !== 0)
+      throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
+    if ((this.#opcode & CONTROL_OPCODE_BIT) !== 0) {
       if (this.#opcode > OPCODE.pong)
         throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);
       if (!this.#final || length > CONTROL_BYTES_MAX)
@@ -153,7 +155,7 @@ export class MessageReader {
 
   #handleFrame(payload: Buffer): void {
     if (this.#opcode === OPCODE.close) this.#sink.onCloseFrame(parseCloseCode(payload));
-    else if ((this.#opcode & CONTROL) !== 0) this.#sink.onControlFrame(this.#opcode, payload);
+    else if ((this.#opcode & CONTROL_OPCODE_BIT) !== 0) this.#sink.onControlFrame(this.#opcode, payload);
     else if (this.#final && this.#fragmentOpcode === 0) this.#sink.onMessage(payload, this.#opcode === OPCODE.binary);
     else this.#appendFragment(payload);
   }
@@ -181,7 +183,7 @@ export class MessageReader {
   #retainPartialFrame(start: number, frameBytes: number): void {
     const remainingBytes = this.#bufferedBytes - start;
     if (frameBytes > this.#buffer.length || (remainingBytes === 0 && this.#buffer.length > RETAINED_BYTES_MAX)) {
-      const replacement = Buffer.allocUnsafeSlow(Math.max(frameBytes, INITIAL_BYTES));
+      const replacement = Buffer.allocUnsafeSlow(Math.max(frameBytes, INITIAL_BUFFER_BYTES));
       this.#buffer.copy(replacement, 0, start, this.#bufferedBytes);
       this.#buffer = replacement;
     } else if (start > 0 && remainingBytes > 0) {

@@ -122,9 +122,9 @@ export class NetworkTransport implements ClientTransport {
   #disconnectedAt = Number.POSITIVE_INFINITY;
   /** True if the previous connection lasted less than `STABLE_CONNECTION_MS`. */
   #wasShortLived = false;
-  #followTimer: Timer | undefined;
+  #leaderDialTimer: Timer | undefined;
   /** The earliest time at which a leader may be dialled. */
-  #followNotBefore = Number.NEGATIVE_INFINITY;
+  #leaderDialNotBefore = Number.NEGATIVE_INFINITY;
   /**
    * The number of active `pinConnection` calls. Each keeps the client on its current node, which holds state for it,
    * such as a scan's snapshot.
@@ -196,7 +196,7 @@ export class NetworkTransport implements ClientTransport {
     if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
       const { clock, random } = this.#options;
       if (this.#leader !== undefined)
-        this.#followNotBefore = Math.max(this.#followNotBefore, clock.now() + random() * FOLLOW_JITTER_MS);
+        this.#leaderDialNotBefore = Math.max(this.#leaderDialNotBefore, clock.now() + random() * FOLLOW_JITTER_MS);
       this.#leader = leader;
       this.#listener.onLeader(leader);
     }
@@ -224,7 +224,7 @@ export class NetworkTransport implements ClientTransport {
     this.#stopWatchingTls?.();
     this.#backoff.cancel();
     this.#cancelLeaderlessTimer();
-    this.#followTimer?.cancel();
+    this.#leaderDialTimer?.cancel();
     this.#leaderConnections.close();
     this.#diallingSocket?.close();
     this.#mainSocket?.close();
@@ -240,17 +240,18 @@ export class NetworkTransport implements ClientTransport {
   #switchToLeader(): void {
     const leader = this.#leader;
     if (this.#isPinned) return;
-    if (this.#mainSocket === undefined || this.#diallingSocket !== undefined || this.#followTimer !== undefined) return;
+    if (this.#mainSocket === undefined || this.#diallingSocket !== undefined || this.#leaderDialTimer !== undefined)
+      return;
     if (leader === undefined || leader.id === this.#mainSocket.welcome?.node || !isEndpoint(leader.address)) return;
     const { clock } = this.#options;
-    const delayMs = this.#followNotBefore - clock.now();
+    const delayMs = this.#leaderDialNotBefore - clock.now();
     if (delayMs > 0) {
-      this.#followTimer = clock.after(delayMs, () => {
-        this.#followTimer = undefined;
+      this.#leaderDialTimer = clock.after(delayMs, () => {
+        this.#leaderDialTimer = undefined;
         this.#switchToLeader();
       });
     } else {
-      this.#followNotBefore = clock.now() + FOLLOW_INTERVAL_MS;
+      this.#leaderDialNotBefore = clock.now() + FOLLOW_INTERVAL_MS;
       this.#dial(leader.address);
     }
   }

@@ -51,8 +51,8 @@ export interface WebSocketOptions {
 /** The size of the buffer in which the messages of one tick are combined into one write. */
 const SEND_BUFFER_BYTES = 64 * 1024;
 const HEADER_BYTES_MAX = 14;
-const FINAL = 0x80;
-const MASKED = 0x80;
+const FINAL_BIT = 0x80;
+const MASKED_BIT = 0x80;
 const EMPTY = Buffer.alloc(0);
 
 /** Pings are not answered while more than this many bytes are queued in the socket. */
@@ -69,7 +69,7 @@ export class WebSocketClient implements MessageSink {
   readonly #socket: Socket;
   readonly #isEncrypted: boolean;
   readonly #reader: MessageReader;
-  readonly #key = randomBytes(16).toString('base64');
+  readonly #handshakeKey = randomBytes(16).toString('base64');
   #state: State = 'dialling';
   /** The bytes of the handshake response that have arrived so far. */
   #handshakeResponse = EMPTY;
@@ -106,7 +106,7 @@ export class WebSocketClient implements MessageSink {
     this.#socket.unref();
     const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
     this.#socket.on(readyEvent, () =>
-      this.#socket.write(buildUpgradeRequest(address, path, this.#key, options.token), 'latin1'),
+      this.#socket.write(buildUpgradeRequest(address, path, this.#handshakeKey, options.token), 'latin1'),
     );
     this.#socket.on('error', (error) =>
       this.#reportClosed(describeTlsError(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
@@ -174,7 +174,7 @@ export class WebSocketClient implements MessageSink {
       this.#handshakeResponse = response; // Wait for the rest of the body, which explains the rejection.
       return;
     }
-    validateUpgradeResponse(head, response.toString('utf8', bodyOffset), this.#key);
+    validateUpgradeResponse(head, response.toString('utf8', bodyOffset), this.#handshakeKey);
     this.#handshakeResponse = EMPTY;
     this.#state = 'open';
     this.#events.onOpen();
@@ -287,15 +287,15 @@ export class WebSocketClient implements MessageSink {
  */
 function writeHeader(out: Uint8Array, start: number, opcode: number, payloadBytes: number): number {
   let offset = start;
-  out[offset++] = FINAL | opcode;
+  out[offset++] = FINAL_BIT | opcode;
   if (payloadBytes < 126) {
-    out[offset++] = MASKED | payloadBytes;
+    out[offset++] = MASKED_BIT | payloadBytes;
   } else if (payloadBytes < 0x1_0000) {
-    out[offset++] = MASKED | 126;
+    out[offset++] = MASKED_BIT | 126;
     out[offset++] = payloadBytes >>> 8;
     out[offset++] = payloadBytes;
   } else {
-    out[offset++] = MASKED | 127;
+    out[offset++] = MASKED_BIT | 127;
     out.fill(0, offset, offset + 4); // The high 32 bits of the length are always zero.
     offset += 4;
     out[offset++] = payloadBytes >>> 24;

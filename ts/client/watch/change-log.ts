@@ -64,7 +64,7 @@ export interface CommandResult {
 const BYTES_CODEC = createCodec('bytes', 'bytes');
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(_call, result): CommandResult {
     assertCommandOk(result, 'the request');
     // The log's end is encoded like a stored key: the position as its revision, and the other fields as its value.

@@ -149,12 +149,12 @@ async function* streamBatches<K, V>(
   // An empty first batch gives the caller a cursor before any change arrives.
   yield createBatch([], cursors);
   for (;;) {
-    let wasReady = isInitialScanDone(cursors);
+    let hasEmittedReady = isInitialScanDone(cursors);
     try {
       for await (const { changes, shardCursors } of pollChanges(deps, cursors, CHANGE_KINDS, plan.signal)) {
         const decoded = changes.map((change) => decodeChange(codec, change));
-        if (!wasReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
-        wasReady ||= isInitialScanDone(shardCursors);
+        if (!hasEmittedReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
+        hasEmittedReady ||= isInitialScanDone(shardCursors);
         yield createBatch(decoded, shardCursors);
       }
     } catch (error) {

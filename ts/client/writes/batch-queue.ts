@@ -80,7 +80,7 @@ export class QueuedBatch implements WriteLocation {
   deleteRangeCount = 0;
   /** Undefined once the batch is sealed and accepts no more calls. */
   scratch: CommandBuffer | undefined;
-  #frame: FrameSource | undefined;
+  #frameSource: FrameSource | undefined;
   /**
    * True if the frame was built for `calls`. False after `extractCall`, whose batch borrows the frame of a larger one.
    */
@@ -112,37 +112,38 @@ export class QueuedBatch implements WriteLocation {
    * A requeued batch reuses its frame if all of its calls are still pending.
    */
   seal(): Buffer | undefined {
-    const source: CommandSource | undefined = this.scratch ?? this.#frame;
+    const source: CommandSource | undefined = this.scratch ?? this.#frameSource;
     if (source === undefined) throw new Error('cannot seal a batch without commands');
     let headerCount = 0;
     let dataBytes = 0;
-    let liveCount = 0;
+    let pendingCount = 0;
     for (const call of this.calls) {
       if (call.isSettled) continue;
       headerCount += call.headerCount;
       dataBytes += call.dataBytes;
-      liveCount++;
+      pendingCount++;
     }
-    if (liveCount === 0) return undefined;
-    if (this.#frame !== undefined && this.#isFrameCurrent && liveCount === this.calls.length) return this.#frame.frame;
+    if (pendingCount === 0) return undefined;
+    if (this.#frameSource !== undefined && this.#isFrameCurrent && pendingCount === this.calls.length)
+      return this.#frameSource.frame;
     const frame = allocateWriteFrame(headerCount, dataBytes);
     const dataStart = writeFrameDataOffset(headerCount);
-    if (this.scratch !== undefined && liveCount === this.calls.length) {
+    if (this.scratch !== undefined && pendingCount === this.calls.length) {
       source.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
       source.copyData(frame, dataStart, 0, dataBytes);
     } else {
-      this.#copyLiveCalls(source, frame, dataStart);
+      this.#copyPendingCalls(source, frame, dataStart);
     }
-    this.#frame = new FrameSource(frame, headerCount);
+    this.#frameSource = new FrameSource(frame, headerCount);
     this.#isFrameCurrent = true;
     return frame;
   }
 
-  #copyLiveCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
-    const liveCalls = this.calls.filter((call) => !call.isSettled);
+  #copyPendingCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
+    const pendingCalls = this.calls.filter((call) => !call.isSettled);
     let headerOffset = WRITE_FRAME_HEADERS_OFFSET;
     let dataOffset = dataStart;
-    for (const call of liveCalls) {
+    for (const call of pendingCalls) {
       const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_OFFSET) / COMMAND_HEADER_BYTES;
       const newDataOffset = dataOffset - dataStart;
       headerOffset = source.copyHeaders(frame, headerOffset, call.firstHeader, call.firstHeader + call.headerCount);
@@ -150,7 +151,7 @@ export class QueuedBatch implements WriteLocation {
       call.firstHeader = newFirstHeader;
       call.dataOffset = newDataOffset;
     }
-    this.calls = liveCalls;
+    this.calls = pendingCalls;
   }
 
   /** Returns the pending calls as individual writes. Their commands still point into this batch's frame. */
@@ -162,7 +163,7 @@ export class QueuedBatch implements WriteLocation {
   /** Returns a new batch with just one call of this sealed batch. */
   extractCall(call: WriteCall): QueuedBatch {
     const batch = new QueuedBatch(this.#queue, this.queuePosition, /* scratch */ undefined);
-    batch.#frame = this.#frame;
+    batch.#frameSource = this.#frameSource;
     batch.calls = [call];
     return batch;
   }
@@ -194,7 +195,7 @@ export class WriteQueue {
   readonly #batches: QueuedBatch[] = [];
   readonly #backlog: WriteBacklog;
   #nextQueuePosition = 0;
-  #pendingCalls = 0;
+  #pendingCallCount = 0;
   /** Returns the most recent error that prevented sending. */
   readonly lastError: () => EraftError | undefined;
 
@@ -228,13 +229,13 @@ export class WriteQueue {
 
   #countCall(batch: QueuedBatch, call: WriteCall): void {
     call.location = batch;
-    this.#pendingCalls++;
+    this.#pendingCallCount++;
     this.#backlog.add(call);
   }
 
   /** Subtracts a call that was withdrawn or dequeued from the counts of this queue and of the backlog. */
   uncountCall(call: WriteCall): void {
-    this.#pendingCalls--;
+    this.#pendingCallCount--;
     this.#backlog.remove(call);
   }
 
@@ -282,7 +283,7 @@ export class WriteQueue {
 
   /** True if the queue holds no pending calls. */
   get isEmpty(): boolean {
-    return this.#pendingCalls === 0;
+    return this.#pendingCallCount === 0;
   }
 }
 

@@ -22,7 +22,7 @@ export interface WriteLocation {
 /** Decodes the result of one kind of write. */
 export interface ResultDecoder {
   /** True for a put or delete that returns only its revision, and so needs no result in the response. */
-  readonly isBlind: boolean;
+  readonly returnsOnlyRevision: boolean;
   /** The progress of the call, if it is a deleteRange. */
   readonly deletion?: RangeDeletion;
   /**
@@ -109,7 +109,7 @@ export class WriteCall extends Call {
 }
 
 /** Skips the failed conditions that follow the current result, if there are any. */
-export function skipConditions(result: ResultReader): void {
+export function skipFailedConditions(result: ResultReader): void {
   if (result.commandStatus !== COMMAND_STATUS.conditionFailed) return;
   for (let remaining = result.conditionCount; remaining > 0; remaining--) result.next();
 }
@@ -142,7 +142,7 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
       `${operation} was not applied because earlier commands in the same log entry used up its work limit; retry the call`,
     );
   }
-  skipConditions(result);
+  skipFailedConditions(result);
   throw new EraftError(
     'ERAFT_OUTCOME_UNKNOWN',
     `${subject}: the response does not match the request; the write may have been applied`,
@@ -158,7 +158,7 @@ export function appliedWithoutResult(revision: number, reason: string, cause?: u
   return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was applied${revisionText}, but ${reason}`, { cause });
 }
 
-function previousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
+function decodePreviousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
   if (!result.present) return undefined;
   if (result.isValueOmitted)
     throw appliedWithoutResult(
@@ -172,8 +172,8 @@ function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): E
   return { key: call.keys[keyIndex], value: call.codec.value(result.copyValue()), revision: result.revision };
 }
 
-export const BLIND_DECODER: ResultDecoder = {
-  isBlind: true,
+export const REVISION_ONLY_DECODER: ResultDecoder = {
+  returnsOnlyRevision: true,
   decode(_call, result, revision): WriteResult<unknown> {
     assertCommandOk(result, 'write');
     return { revision };
@@ -181,15 +181,15 @@ export const BLIND_DECODER: ResultDecoder = {
 };
 
 export const PREVIOUS_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(call, result, revision): WriteResult<unknown> {
     assertCommandOk(result, 'write');
-    return { revision, previous: previousEntry(call, result, revision) };
+    return { revision, previous: decodePreviousEntry(call, result, revision) };
   },
 };
 
 export const APPEND_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'append');
     return { revision, length: result.number };
@@ -197,7 +197,7 @@ export const APPEND_DECODER: ResultDecoder = {
 };
 
 export const INCREMENT_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'increment');
     return { revision, value: result.number };
@@ -205,7 +205,7 @@ export const INCREMENT_DECODER: ResultDecoder = {
 };
 
 export const TOUCH_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(_call, result) {
     assertCommandOk(result, 'touch');
     // 1 means that the key exists.
@@ -213,9 +213,9 @@ export const TOUCH_DECODER: ResultDecoder = {
   },
 };
 
-export function deleteRangeResultMapper(deletion: RangeDeletion): ResultDecoder {
+export function createDeleteRangeDecoder(deletion: RangeDeletion): ResultDecoder {
   return {
-    isBlind: false,
+    returnsOnlyRevision: false,
     deletion,
     decode(_call, result, revision) {
       assertCommandOk(result, 'deleteRange');
@@ -226,7 +226,7 @@ export function deleteRangeResultMapper(deletion: RangeDeletion): ResultDecoder 
 }
 
 export const TRANSACT_DECODER: ResultDecoder = {
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(call, result, revision): TransactionResult<unknown> {
     if (result.commandStatus !== COMMAND_STATUS.conditionFailed) {
       assertCommandOk(result, 'transaction');

@@ -69,11 +69,11 @@ export function computeFootprint(shardMap: ClientShardMap, commands: readonly Co
   }
   // A write without any key goes to the lowest shard.
   const [first = shardMap.shardForKey('')] = shards;
-  const usesFirstKey = commands[0]?.kind !== COMMAND.transact;
+  const isFirstKeyCoordinator = commands[0]?.kind !== COMMAND.transact;
   return {
     hashes,
     shards,
-    coordinator: usesFirstKey ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
+    coordinator: isFirstKeyCoordinator ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
   };
 }
 
@@ -98,12 +98,12 @@ export class CrossShardWrites {
   readonly #blockedPipelines: PipelinePool<WritePipeline>;
   /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
   #tracked: TrackedWrite[] = [];
-  readonly #byKey = new Map<number, TrackedWrite[]>();
+  readonly #trackedByKeyHash = new Map<number, TrackedWrite[]>();
   /**
    * The key hashes of writes that wait in the router (router.ts) for earlier writes. The next two fields hold the
    * shards of those writes, by group, and the ranges of waiting deleteRange calls.
    */
-  readonly #waitingKeys = new Set<number>();
+  readonly #waitingKeyHashes = new Set<number>();
   readonly #waitingShards = new Map<number, Shard>();
   #waitingRanges: Range[] = [];
   /** The ranges of the deletions in detached pipelines. */
@@ -125,7 +125,7 @@ export class CrossShardWrites {
   }
 
   get hasWaiting(): boolean {
-    return this.#waitingKeys.size + this.#waitingRanges.length > 0;
+    return this.#waitingKeyHashes.size + this.#waitingRanges.length > 0;
   }
 
   /**
@@ -143,8 +143,8 @@ export class CrossShardWrites {
     const kind = commands[0]?.kind ?? 0;
     const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
     if (this.#conflictsWithDeletion(hasKeyIn)) return 'wait';
-    const pipeline = this.#pipelineOfEarlierWrites(hashes);
-    if (pipeline === 'wait') return pipeline;
+    const earlierPipeline = this.#pipelineOfEarlierWrites(hashes);
+    if (earlierPipeline === 'wait') return earlierPipeline;
     const isolatedShard =
       this.#isolatedUntil.size === 0
         ? undefined
@@ -152,18 +152,18 @@ export class CrossShardWrites {
     // `isBlocked`: an earlier attempt of this write ran into a long-held transaction lock.
     if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
       const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
-      return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
+      return (earlierPipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
     }
-    if (call.isBlocked) return pipeline === undefined ? 'detached' : 'wait';
-    if (pipeline === undefined)
+    if (call.isBlocked) return earlierPipeline === undefined ? 'detached' : 'wait';
+    if (earlierPipeline === undefined)
       return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
     if (
       // Do not queue behind a coordinator that has stopped responding, or that an isolated shard has replaced.
-      pipeline.stallDetector.isStalled(now) ||
-      (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)
+      earlierPipeline.stallDetector.isStalled(now) ||
+      (isolatedShard !== undefined && isolatedShard.group !== earlierPipeline.group)
     )
       return 'wait';
-    return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? pipeline : 'wait';
+    return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? earlierPipeline : 'wait';
   }
 
   /** Returns true if `isConflicting` holds for the range of a waiting or detached deletion. */
@@ -179,7 +179,7 @@ export class CrossShardWrites {
   #pipelineOfEarlierWrites(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
     let pipeline: WritePipeline | undefined;
     for (const hash of hashes) {
-      if (this.#waitingKeys.has(hash)) return 'wait';
+      if (this.#waitingKeyHashes.has(hash)) return 'wait';
       const earlier = this.#unfinishedWrites(hash)?.at(-1);
       if (earlier === undefined) continue;
       // A settled call here has timed out or was aborted, but may still be applied. The last test finds earlier writes
@@ -201,7 +201,7 @@ export class CrossShardWrites {
     return (
       CROSS_SHARD_KINDS.has(kind) &&
       kind !== append &&
-      hashes.some((hash) => this.#byKey.get(hash)?.some(isPendingCrossShard))
+      hashes.some((hash) => this.#trackedByKeyHash.get(hash)?.some(isPendingCrossShard))
     );
   }
 
@@ -216,7 +216,7 @@ export class CrossShardWrites {
 
   /** Returns the tracked writes to a key, after dropping finished ones from the end of the list. */
   #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
-    const tracked = this.#byKey.get(hash);
+    const tracked = this.#trackedByKeyHash.get(hash);
     while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
     return tracked;
   }
@@ -253,12 +253,13 @@ export class CrossShardWrites {
 
   #track(tracked: TrackedWrite): void {
     this.#tracked.push(tracked);
-    for (const hash of tracked.hashes) if (!this.#byKey.get(hash)?.push(tracked)) this.#byKey.set(hash, [tracked]);
+    for (const hash of tracked.hashes)
+      if (!this.#trackedByKeyHash.get(hash)?.push(tracked)) this.#trackedByKeyHash.set(hash, [tracked]);
   }
 
   /** Tracks a waiting write, so that later writes to its keys wait too. */
   trackWaiting({ hashes, shards }: Footprint): void {
-    for (const hash of hashes) this.#waitingKeys.add(hash);
+    for (const hash of hashes) this.#waitingKeyHashes.add(hash);
     for (const shard of shards) this.#waitingShards.set(shard.group, shard);
   }
 
@@ -284,7 +285,7 @@ export class CrossShardWrites {
 
   /** Forgets all waiting writes. The router calls this before it routes them again, in order. */
   clearWaiting(): void {
-    this.#waitingKeys.clear();
+    this.#waitingKeyHashes.clear();
     this.#waitingShards.clear();
     this.#waitingRanges = [];
   }
@@ -297,7 +298,7 @@ export class CrossShardWrites {
    */
   untrack(writes: readonly UnbatchedWrite[], blockingGroup: number, now: number): UnbatchedWrite[] {
     const calls = new Set(writes.map(({ call }) => call));
-    this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply && !calls.has(call)));
+    this.#replaceTracked(this.#tracked.filter(({ call }) => call.mayStillApply && !calls.has(call)));
     for (const call of calls) this.#detachedDeletions.delete(call);
     if (blockingGroup !== 0) this.#isolatedUntil.set(blockingGroup, now + ISOLATION_MS);
     return writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) }));
@@ -310,12 +311,12 @@ export class CrossShardWrites {
   prune(): void {
     for (const call of this.#detachedDeletions.keys()) if (!call.mayStillApply) this.#detachedDeletions.delete(call);
     if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled)
-      this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply));
+      this.#replaceTracked(this.#tracked.filter(({ call }) => call.mayStillApply));
   }
 
-  #rebuildIndex(kept: readonly TrackedWrite[]): void {
+  #replaceTracked(kept: readonly TrackedWrite[]): void {
     this.#tracked = [];
-    this.#byKey.clear();
+    this.#trackedByKeyHash.clear();
     for (const tracked of kept) this.#track(tracked);
   }
 }

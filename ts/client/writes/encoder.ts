@@ -28,7 +28,7 @@ export class WriteEncoder {
     if (commands.length > this.#batchCommandsMax())
       throw batchTooLarge(commands.length, this.#batchCommandsMax(), 'commands');
     const batch = queue.currentBatch();
-    if (this.#encode(batch, call, commands)) {
+    if (this.#tryEncode(batch, call, commands)) {
       queue.addCall(batch, call);
       return;
     }
@@ -36,7 +36,7 @@ export class WriteEncoder {
     if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
       throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
     const newBatch = queue.startBatch();
-    this.#encode(newBatch, call, commands);
+    this.#tryEncode(newBatch, call, commands);
     queue.addCall(newBatch, call);
   }
 
@@ -45,7 +45,7 @@ export class WriteEncoder {
   }
 
   /** Appends the commands to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
-  #encode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
+  #tryEncode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
     const { scratch } = batch;
     if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.

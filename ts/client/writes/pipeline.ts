@@ -29,7 +29,7 @@ import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
 import { isNodeFailure } from '../channel.js';
-import { GroupQuota, type InflightLimiter, StallDetector } from '../flow-control.js';
+import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
 import type { Command } from '../options.js';
 import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
@@ -86,7 +86,7 @@ export class WritePipeline implements BatchOwner {
   readonly #backoff: Backoff;
   readonly #window = new SendWindow();
   /** Counts the copies in flight, including those of batches that have left their session. */
-  readonly #quota: GroupQuota;
+  readonly #quota: GroupInflight;
   readonly #sessions = new WriteSessions();
   #isRegistering = false;
   /**
@@ -103,7 +103,7 @@ export class WritePipeline implements BatchOwner {
     this.#queue = new WriteQueue(owner.backlog, () => this.lastError);
     this.#encoder = new WriteEncoder(deps.channel, this.#queue);
     this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 1_000 });
-    this.#quota = new GroupQuota(owner.inflight);
+    this.#quota = new GroupInflight(owner.inflight);
   }
 
   get group(): number {
@@ -111,7 +111,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   /** True if no caller is waiting for a write in this pipeline. */
-  get hasNoWaiters(): boolean {
+  get hasNoWaitingCallers(): boolean {
     return this.#queue.isEmpty && !this.#sessions.isAwaited;
   }
 
@@ -147,8 +147,8 @@ export class WritePipeline implements BatchOwner {
     if (!channel.isUp || this.#backoff.isWaiting) return;
     for (const session of this.#sessions.retired) this.#resend(session);
     if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
-    const mustWait = this.#sessions.hasRetiredWaiters;
-    if (mustWait) this.#mayOvertake = true;
+    const mustWaitForRetired = this.#sessions.hasRetiredWaiters;
+    if (mustWaitForRetired) this.#mayOvertake = true;
     else if (this.#mayOvertake) this.#rerouteQueued();
     while (!this.#queue.isEmpty && this.#hasCapacity() && channel.isUp && !this.#backoff.isWaiting) {
       if (this.#sessions.current === undefined) {
@@ -156,7 +156,7 @@ export class WritePipeline implements BatchOwner {
         return;
       }
       // A session may have at most `sessionWindow` unacknowledged sequence numbers.
-      if (mustWait || this.#sessions.current.windowSpan > LIMITS.sessionWindow) return;
+      if (mustWaitForRetired || this.#sessions.current.sequenceSpan > LIMITS.sessionWindow) return;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
       if (
@@ -293,9 +293,9 @@ export class WritePipeline implements BatchOwner {
       this.#window.onCongestion(batch.sentAt, this.#deps.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
-    const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
+    const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
     // In the third branch, `error.shard` is a shard whose keys a cross-shard transaction could not lock.
-    if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED')
+    if (batch.session.isExpired || isUnresolvable || error.code === 'ERAFT_SESSION_EXPIRED')
       this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);

@@ -55,7 +55,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   /** The deleteRange calls that still have to visit further shards. */
   readonly #deletions = new Map<WriteCall, RangeDeletion>();
   /** True if a waiting write may have become routable. */
-  #shouldReroute = false;
+  #shouldRerouteWaiting = false;
   /** The `WriteCall.order` of the latest write. Writes are numbered in call order. */
   #lastOrder = 0;
   readonly #canSend = (): boolean => this.#deps.channel.isUp && !this.inflight.isFull;
@@ -209,8 +209,8 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   flush(): void {
     if (this.#earliestPlainOrder.size > 0) this.#earliestPlainOrder.clear();
     this.#crossShard.prune();
-    this.#shouldReroute ||= this.#crossShard.hasWaiting;
-    if (this.#hasBarriers() || this.#shouldReroute) this.#rerouteWaiting();
+    this.#shouldRerouteWaiting ||= this.#crossShard.hasWaiting;
+    if (this.#hasBarriers() || this.#shouldRerouteWaiting) this.#rerouteWaiting();
     this.#crossShard.flush(this.#canSend);
     this.#plainPipelines.flush(this.#canSend);
   }
@@ -222,20 +222,20 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   #rerouteWaiting(): void {
     for (const pipeline of this.#draining) {
       // A detached pipeline needs no barrier: `#crossShard` holds back later writes to its keys.
-      const isDrained = pipeline.hasNoWaiters || pipeline.isDetached;
+      const isDrained = pipeline.hasNoWaitingCallers || pipeline.isDetached;
       // A stale shard is known to have split, but the new map has not arrived yet.
       if (!isDrained || this.#shardMap.isStale(pipeline.shard)) continue;
       this.#draining.delete(pipeline);
       this.#updatePipelineShard(pipeline);
-      this.#shouldReroute = true;
+      this.#shouldRerouteWaiting = true;
     }
     for (const call of this.#deletions.keys()) {
       if (!call.isSettled) continue;
       this.#deletions.delete(call);
-      this.#shouldReroute = true;
+      this.#shouldRerouteWaiting = true;
     }
-    if (!this.#shouldReroute) return;
-    this.#shouldReroute = false;
+    if (!this.#shouldRerouteWaiting) return;
+    this.#shouldRerouteWaiting = false;
     this.#crossShard.clearWaiting();
     this.#waiting.routeAll((call, commands) => {
       try {
@@ -260,7 +260,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   #onShardMapChanged(): void {
     for (const pipeline of this.#plainPipelines.registered())
       if (!this.#shardMap.isCurrent(pipeline.shard)) this.#draining.add(pipeline);
-    this.#shouldReroute = true;
+    this.#shouldRerouteWaiting = true;
     this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
     this.#deps.turn.scheduleEnd();
   }
@@ -268,14 +268,14 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void {
     this.#draining.add(from);
     this.#returnToWaiting(writes);
-    this.#shouldReroute = true;
+    this.#shouldRerouteWaiting = true;
     this.#shardMap.markStale(shard);
     this.#deps.turn.scheduleEnd();
   }
 
   onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void {
     this.#returnToWaiting(writes, blockingGroup);
-    this.#shouldReroute = true;
+    this.#shouldRerouteWaiting = true;
     this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the returned writes.
     this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
     this.#deps.turn.scheduleEnd();
@@ -306,7 +306,7 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     call.isBlocked = false;
     // `#routeDeletion` builds the command for the next shard.
     this.#returnToWaiting([{ call, commands: [] }]);
-    this.#shouldReroute = true;
+    this.#shouldRerouteWaiting = true;
     this.#deps.turn.scheduleEnd();
   }
 

@@ -136,7 +136,7 @@ export class WriteSession implements SessionCredentials {
   }
 
   /** The number of sequence numbers from the oldest unacknowledged batch through the next new batch. */
-  get windowSpan(): number {
+  get sequenceSpan(): number {
     return this.nextSequence - this.acknowledged;
   }
 

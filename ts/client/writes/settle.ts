@@ -3,7 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import type { PendingCalls } from '../call.js';
-import { appliedWithoutResult, EntriesOmittedError, skipConditions, type WriteCall } from './call.js';
+import { appliedWithoutResult, EntriesOmittedError, skipFailedConditions, type WriteCall } from './call.js';
 import type { SessionBatch } from './session.js';
 
 /**
@@ -27,7 +27,7 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
     result.next();
     // A failed transaction's result is followed by one result per failed condition, which the cursor must pass even if
     // the caller has stopped waiting.
-    if (call.isSettled) skipConditions(result);
+    if (call.isSettled) skipFailedConditions(result);
     else if (!settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
   }
   return toResubmit;
@@ -35,7 +35,7 @@ export function settleApplied(batch: SessionBatch, result: ResultReader, pending
 
 /** Settles a call whose response has no results. This is expected only for writes that return just their revision. */
 function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
-  if (call.decoder.isBlind) {
+  if (call.decoder.returnsOnlyRevision) {
     if (pending.settle(call)) call.resolve({ revision });
   } else {
     pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
@@ -86,7 +86,7 @@ export function settleWithoutStoredResults(batch: SessionBatch, result: ResultRe
     if (call === undefined || call.isSettled) continue;
     // Zero means that the revision is no longer known either.
     const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
-    if (call.decoder.isBlind && revision > 0) {
+    if (call.decoder.returnsOnlyRevision && revision > 0) {
       if (pending.settle(call)) call.resolve({ revision });
     } else {
       pending.reject(

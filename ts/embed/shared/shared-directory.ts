@@ -160,18 +160,18 @@ export class SharedDirectory implements NodeHandle {
    * closed or failed.
    */
   async #runOwnershipLoop(): Promise<void> {
-    let startedAt = clock.now();
-    let nextLockAttemptAt = startedAt;
+    let ownerlessSince = clock.now();
+    let nextLockAttemptAt = ownerlessSince;
     while (this.#endReason === undefined) {
-      const elapsedMs = clock.now() - startedAt;
+      const elapsedMs = clock.now() - ownerlessSince;
       if (clock.now() >= nextLockAttemptAt) {
         if (await this.#tryBecomeOwner(elapsedMs)) return;
         // Back off, to leave the CPU to the new owner while it recovers.
         nextLockAttemptAt = clock.now() + Math.min(RETRY_DELAY_MS.max, elapsedMs);
       }
       if (await this.#runAsIpcClient()) {
-        startedAt = clock.now();
-        nextLockAttemptAt = startedAt;
+        ownerlessSince = clock.now();
+        nextLockAttemptAt = ownerlessSince;
       }
       // Sleep, but stop early if the store closes or fails.
       else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));

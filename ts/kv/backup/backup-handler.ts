@@ -137,10 +137,12 @@ export class BackupHandler {
     const isWanted = (): boolean => this.#sessions.get(id) === session;
     const metaGroup = this.#context.multiRaft.metaReplica.groupId;
     // Zero means that no shard is being waited for. It and the meta group (cluster metadata) use the default message.
-    const onShard = (shard: number): void =>
+    const onWaitingFor = (shard: number): void =>
       session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
     const session: BackupSession = new BackupSession(
-      snapshotId === 0 ? this.#source.streamAll(isWanted, onShard) : this.#source.streamLocalShard(snapshotId, group),
+      snapshotId === 0
+        ? this.#source.streamAll(isWanted, onWaitingFor)
+        : this.#source.streamLocalShard(snapshotId, group),
       isSingleShard,
     );
     this.#sessions.set(id, session);

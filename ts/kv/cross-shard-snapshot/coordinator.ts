@@ -85,12 +85,12 @@ export class SnapshotCoordinator {
   async acquire(
     ranges: readonly HexKeyRange[],
     isWanted: () => boolean,
-    onShard: (group: number) => void,
+    onWaitingFor: (group: number) => void,
   ): Promise<CrossShardSnapshot> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
-        const shards = await discoverShards(this.#context, ranges, onShard);
-        onShard(0);
+        const shards = await discoverShards(this.#context, ranges, onWaitingFor);
+        onWaitingFor(0);
         const id = await new Promise<number>((resolve, reject) => {
           this.#queue.push({ shards, isWanted, resolve, reject });
           if (!this.#isRunning) void this.#processQueue();

@@ -28,14 +28,14 @@ import { BARRIER_TIMEOUT_MS } from './participant.js';
 export async function discoverShards(
   context: KvContext,
   ranges: readonly HexKeyRange[],
-  onShard: (group: number) => void,
+  onWaitingFor: (group: number) => void,
 ): Promise<PinnedShard[]> {
   const pendingGroups = groupsCovering(context.multiRaft.shardMap.map, ranges);
   const shards: PinnedShard[] = [];
   let isFinished = false;
   const reportProgress = (): void => {
     const [group] = pendingGroups;
-    if (group !== undefined && !isFinished) onShard(group);
+    if (group !== undefined && !isFinished) onWaitingFor(group);
   };
   const probe = async (group: number): Promise<void> => {
     const frame = encodeCrossShardSnapshotRequest({ type: 'probe' });

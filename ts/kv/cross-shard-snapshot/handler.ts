@@ -104,14 +104,14 @@ export class CrossShardSnapshotHandler {
     if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
     this.#admit(ref);
-    const onShard = (group: number): void => {
+    const onWaitingFor = (group: number): void => {
       pending.timeoutReason =
         group === 0
           ? 'timed out while pausing the shards for a cross-shard snapshot'
           : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
     try {
-      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onShard);
+      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onWaitingFor);
       ref.id = snapshot.id;
       ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
       return snapshot;

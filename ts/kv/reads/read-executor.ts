@@ -75,7 +75,7 @@ export class ReadExecutor {
    * The request bodies of in-flight reads whose sink can accept only a small response. If the response turns out to be
    * large, the read is parked and repeated.
    */
-  readonly #smallOnlyBodies = new Map<PendingRequest, Uint8Array>();
+  readonly #bodiesForRetry = new Map<PendingRequest, Uint8Array>();
   readonly #largeResponseSinks = new WeakSet<ResponseSink>(); // sinks whose last response was large
   #isRunSmallOnly = false; // limits the next run (see `#nextRunEnd`) to small responses
   #readyRounds: ReadRound[] = [];
@@ -132,8 +132,8 @@ export class ReadExecutor {
    */
   registerCompletion(pending: PendingRequest, round: ReadRound): number {
     return this.#context.multiRaft.tags.register((status, bytes, start, end) => {
-      const body = this.#smallOnlyBodies.size === 0 ? undefined : this.#smallOnlyBodies.get(pending);
-      if (body !== undefined) this.#smallOnlyBodies.delete(pending);
+      const body = this.#bodiesForRetry.size === 0 ? undefined : this.#bodiesForRetry.get(pending);
+      if (body !== undefined) this.#bodiesForRetry.delete(pending);
       const isLarge = end - start > SMALL_RESPONSE_BYTES;
       // A non-zero status is an error, whose response is always small.
       const fits = status !== 0 || canAccept(pending.sink, isLarge);
@@ -319,8 +319,7 @@ export class ReadExecutor {
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0) {
         this.#asyncReads.push(pending);
-        if (this.#isRunSmallOnly)
-          this.#smallOnlyBodies.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
+        if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
         const complete = multiRaft.tags.release(u32At(output, offset + 4));
         complete?.(/* status */ 0, output, start, start + length);

@@ -60,9 +60,9 @@ export class ScanHandler {
     // Registers the scan to be retried later, in case it hits a transaction's lock.
     shard.transactions.retryIfBlocked(frame, pending);
     // `SNAPSHOT.open` requests a new snapshot. Any value other than the two sentinels is the id of an existing one.
-    const usesOpenSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
+    const usesExistingSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
-    if (linearizable && !usesOpenSnapshot) {
+    if (linearizable && !usesExistingSnapshot) {
       this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
         shard.reads.addScan(body, /* linearizable */ true, /* minRevision */ 0, pending, /* onSnapshotMissing */ null),
       );
@@ -70,14 +70,14 @@ export class ScanHandler {
     }
     let forwardToLeader: (() => boolean) | null = null;
     // `isLeaderOnly` marks a request that must not be forwarded, for example because it already has been.
-    if (usesOpenSnapshot && !pending.isLeaderOnly) {
+    if (usesExistingSnapshot && !pending.isLeaderOnly) {
       const copy = copySlice(frame, 0, frame.length);
       forwardToLeader = () => this.#forwardToLeader(copy, pending, shard);
     }
     shard.reads.addScan(
       body,
       /* linearizable */ false,
-      usesOpenSnapshot ? NO_MIN_REVISION : minRevision,
+      usesExistingSnapshot ? NO_MIN_REVISION : minRevision,
       pending,
       forwardToLeader,
     );

@@ -23,7 +23,7 @@ export class LeaderHints {
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
   #notified = new WeakSet<Requester>(); // the requesters that have received the current hint
-  #leader: LeaderHint = { id: 0, address: '' };
+  #hint: LeaderHint = { id: 0, address: '' };
   #endpoints = '';
 
   constructor(nodeId: ReplicaId, group: number) {
@@ -32,7 +32,7 @@ export class LeaderHints {
   }
 
   get leader(): LeaderHint {
-    return this.#leader;
+    return this.#hint;
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */
@@ -48,14 +48,14 @@ export class LeaderHints {
   /** Updates the hint and notifies the subscribers. Returns whether there is a new leader. */
   update(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
-    const previousId = this.#leader.id;
-    const isSame = isDeepStrictEqual(leader, this.#leader);
+    const previousId = this.#hint.id;
+    const isSame = isDeepStrictEqual(leader, this.#hint);
     if (isSame && endpoints === this.#endpoints) return false;
     // Keep the old object if it is equal, because subscribers compare hints by identity.
-    if (!isSame) this.#leader = leader;
+    if (!isSame) this.#hint = leader;
     this.#endpoints = endpoints;
     this.#notified = new WeakSet();
-    for (const listener of this.#listeners) listener(this.#leader, endpoints);
+    for (const listener of this.#listeners) listener(this.#hint, endpoints);
     return id !== previousId && id !== 0;
   }
 
@@ -63,13 +63,13 @@ export class LeaderHints {
    * Sends the current hint to a requester that has not received it yet, so that the client can connect to the leader.
    */
   sendHintOnce(requester: Requester): void {
-    if (this.#leader.address === '' || this.#notified.has(requester) || !requester.alive) return;
+    if (this.#hint.address === '' || this.#notified.has(requester) || !requester.alive) return;
     this.#notified.add(requester);
-    requester.reply(encodeLeader(this.#leader, this.#endpoints, this.#group));
+    requester.reply(encodeLeader(this.#hint, this.#endpoints, this.#group));
   }
 
   notLeaderError(): EraftError {
-    return notLeaderError(this.#leader, this.#nodeId, this.#group);
+    return notLeaderError(this.#hint, this.#nodeId, this.#group);
   }
 }
 

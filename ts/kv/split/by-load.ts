@@ -6,7 +6,7 @@ import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js'
  * to verify that key.
  */
 export const LOAD_PERIODS = 3;
-const SAMPLE_MIN = 16;
+const SAMPLE_SIZE_MIN = 16;
 /**
  * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
  * single-shard ones.
@@ -58,7 +58,7 @@ export class LoadSplitCheck {
     if (!isOverLimit) return null;
     // Expect as many operations in the next period as in this one.
     this.#meter.startSample(count);
-    return Math.min(previousSample.length, currentSample.length) < SAMPLE_MIN
+    return Math.min(previousSample.length, currentSample.length) < SAMPLE_SIZE_MIN
       ? null
       : chooseSplitKey(previousSample, currentSample);
   }

@@ -17,7 +17,7 @@ import { SizeSplitCheck } from './by-size.js';
 import type { SplitDecision } from './split-key.js';
 
 /** Every this many retries, the shard is scanned without asking the controller first, because it may have shrunk. */
-const REJECTIONS_PER_RESCAN = 100;
+const RETRIES_PER_RESCAN = 100;
 
 /**
  * Tracks the size and load of one shard on its leader, and requests splits from the placement controller, which decides
@@ -38,7 +38,7 @@ export class ShardSplitMonitor {
    * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
    */
   #lastSizeAttemptAt: number | null = null;
-  #rejectionCount = 0;
+  #sizeRetryCount = 0;
 
   constructor(context: KvContext, shard: Shard, { start, end }: GroupRange) {
     const { replica, meter } = shard;
@@ -94,7 +94,7 @@ export class ShardSplitMonitor {
     const exceededLimit = { by: 'size', limit } as const;
     // Why the controller would reject a split. Empty if it would allow one, or was not asked.
     const reason =
-      this.#lastSizeAttemptAt === null || ++this.#rejectionCount % REJECTIONS_PER_RESCAN === 0
+      this.#lastSizeAttemptAt === null || ++this.#sizeRetryCount % RETRIES_PER_RESCAN === 0
         ? ''
         : await this.#requestSplit(exceededLimit, /* no key: check only */ '');
     this.#lastSizeAttemptAt = this.#context.clock.now(); // set before the scan, so that a failed scan also delays the retry

@@ -53,11 +53,11 @@ const APPLY_LAG_MAX = 100;
  */
 export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
   const metaGroup = multiRaft.metaReplica.groupId;
-  const initialized = multiRaft.replicas.filter(
+  const held = multiRaft.replicas.filter(
     ({ groupId, applier }) =>
       applier.applied > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
   );
-  const lagging = multiRaft.replicas.filter(({ groupId, raft, applier }) => {
+  const behind = multiRaft.replicas.filter(({ groupId, raft, applier }) => {
     return (
       raft.leader === 0 ||
       raft.installing ||
@@ -66,8 +66,8 @@ export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMach
     );
   });
   return {
-    shardReplicas: initialized.length,
-    shardsLed: initialized.filter(({ raft }) => raft.role === 'leader').length,
-    shardsBehind: lagging.length,
+    shardReplicas: held.length,
+    shardsLed: held.filter(({ raft }) => raft.role === 'leader').length,
+    shardsBehind: behind.length,
   };
 }

@@ -12,7 +12,7 @@ const RECENT_WINDOW_MS = 5 * SAMPLE_INTERVAL_MS;
 /** With fewer fsyncs in the window, the latency is averaged over the whole uptime instead. */
 const RECENT_SYNCS_MIN = 10;
 const RESOURCE_POLL_MS = 4_000;
-const LAGS_MAX = 64;
+const LAGGING_FOLLOWERS_LISTED_MAX = 64;
 
 interface CounterSample {
   readonly at: number;
@@ -97,7 +97,9 @@ export class VitalSigns {
           lags.push({ shard, node: nodeOf(id), entries: raft.commit - match, snapshot: needsSnapshot });
       }
     }
-    return lags.sort((a, b) => Number(b.snapshot) - Number(a.snapshot) || b.entries - a.entries).slice(0, LAGS_MAX);
+    return lags
+      .sort((a, b) => Number(b.snapshot) - Number(a.snapshot) || b.entries - a.entries)
+      .slice(0, LAGGING_FOLLOWERS_LISTED_MAX);
   }
 
   /**

@@ -170,7 +170,7 @@ export class Coordinator {
     };
     const attempt = new LockAttempt(this.#deps, keys, {
       onLocked: (locks) => {
-        this.#commit(batches, locks);
+        this.#proposeTransactions(batches, locks);
         finishAttempt();
       },
       // `group` is the shard whose keys could not be locked.
@@ -189,7 +189,7 @@ export class Coordinator {
    * writes for the other shards), usually in a single log entry. It is also safe if only a prefix commits, because the
    * next leader resolves every imported lock.
    */
-  #commit(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
+  #proposeTransactions(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
     const { context, replica } = this.#deps;
     this.forgetResolved();
     for (const lock of locks) {

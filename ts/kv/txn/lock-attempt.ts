@@ -50,12 +50,12 @@ export interface LockAttemptListener {
 
 export class LockAttempt {
   readonly #deps: TxnDeps;
-  readonly #keys: ReadonlyMap<string, boolean>;
+  readonly #needsValueByKey: ReadonlyMap<string, boolean>;
   readonly #listener: LockAttemptListener;
   readonly #term: number;
   readonly #shards: ShardKeys[] = [];
   /** The names passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
-  readonly #abortedLocks = new Set<string>();
+  readonly #abortRequestedLocks = new Set<string>();
   #readSetBytes = 0;
   #timer: Timer | undefined;
   #isFinished = false;
@@ -63,7 +63,7 @@ export class LockAttempt {
   /** @param keys - Maps each key to whether the transaction needs its current value. */
   constructor(deps: TxnDeps, keys: ReadonlyMap<string, boolean>, listener: LockAttemptListener) {
     this.#deps = deps;
-    this.#keys = keys;
+    this.#needsValueByKey = keys;
     this.#listener = listener;
     this.#term = deps.replica.raft.term;
     for (const key of [...keys.keys()].sort()) {
@@ -95,7 +95,7 @@ export class LockAttempt {
    * to use it.
    */
   requestAbort(name: string): boolean {
-    this.#abortedLocks.add(name);
+    this.#abortRequestedLocks.add(name);
     return !this.#shards.some(({ locks }) => locks.some((lock) => lock.name === name));
   }
 
@@ -168,7 +168,7 @@ export class LockAttempt {
     const [firstKey = ''] = keys;
     const value = encodeLockRequests(
       keys,
-      (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#keys.get(key) === true,
+      (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#needsValueByKey.get(key) === true,
     );
     sendStep(
       context,
@@ -176,7 +176,7 @@ export class LockAttempt {
       { kind: COMMAND.prepare, flags: lockMode, key: firstKey, value, number: coordinator.groupId },
       (result) => {
         const readSet = readKeySetChunk(result);
-        if (readSet === undefined || this.#abortedLocks.has(readSet.name))
+        if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
           return this.#isFinished ? undefined : onDone();
         const lock = {
           ...readSet,

@@ -62,7 +62,7 @@ export class LockQueue {
    * Granted requests whose callbacks have not run yet. They are called in a loop instead of recursively, because a
    * callback may remove its request and so grant more.
    */
-  readonly #granted = new Set<LockRequest>();
+  readonly #grantedToNotify = new Set<LockRequest>();
   #isNotifying = false;
 
   /**
@@ -87,17 +87,17 @@ export class LockQueue {
   /** Removes a request, whether it was granted or not. Idempotent. */
   remove(request: LockRequest): void {
     if (!this.#setOf(request).delete(request)) return;
-    this.#granted.delete(request);
+    this.#grantedToNotify.delete(request);
     for (const other of request.blockers) other.dependents.delete(request);
     request.blockers.clear();
     for (const other of request.dependents) {
       other.blockers.delete(request);
-      if (other.blockers.size === 0) this.#granted.add(other);
+      if (other.blockers.size === 0) this.#grantedToNotify.add(other);
     }
     if (this.#isNotifying) return;
     this.#isNotifying = true;
-    for (const next of this.#granted) {
-      this.#granted.delete(next);
+    for (const next of this.#grantedToNotify) {
+      this.#grantedToNotify.delete(next);
       next.onGranted();
     }
     this.#isNotifying = false;

@@ -98,8 +98,8 @@ export class Participant {
    * Called when `requests` have left the write pipeline: they are in the log at or before `index`, or will never be
    * proposed.
    */
-  onProposed(index: number, waiters: readonly PendingRequest[]): void {
-    if (this.#unproposedPrepare === null || !waiters.includes(this.#unproposedPrepare)) return;
+  onProposed(index: number, requests: readonly PendingRequest[]): void {
+    if (this.#unproposedPrepare === null || !requests.includes(this.#unproposedPrepare)) return;
     this.#unproposedPrepare = null;
     this.#lastPrepareIndex = index;
   }

@@ -69,7 +69,7 @@ export class ChangeFeed {
   #scannedAppliedIndex = -1;
   #isScanning = false;
   #scanCount = 0;
-  #hadLeader = true;
+  #hadLeaderAtLastCheck = true;
   #lastSweepPosition = 0;
   #retentionRenewedAt = Number.NEGATIVE_INFINITY;
   #sweepTimer: Timer | null = null;
@@ -236,9 +236,9 @@ export class ChangeFeed {
     // no new entries.
     const hasLeader = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
     // A missing leader counts only on the second check in a row, so that a short election does not disturb watchers.
-    const isIsolated = this.isStalled || !(hasLeader || this.#hadLeader);
+    const isIsolated = this.isStalled || !(hasLeader || this.#hadLeaderAtLastCheck);
     if (isIsolated) for (const { pending } of this.#watchers.all) this.#context.rejectNotLeader(pending);
-    this.#hadLeader = hasLeader;
+    this.#hadLeaderAtLastCheck = hasLeader;
   }
 
   /**

@@ -23,7 +23,7 @@ export class Applier {
   readonly #groupId: number;
   readonly #limits: NodeLimits;
   /** Requests another processing pass of the replica, which calls `run`. */
-  readonly #schedule: () => void;
+  readonly #scheduleReplica: () => void;
   readonly #pendingBatches: number[] = []; // the last index of each unfinished apply batch
   #targetIndex: number;
   #submittedForExecution: number; // the last index submitted for execution
@@ -40,7 +40,7 @@ export class Applier {
   readonly #timer: CoalescingTimer;
   readonly #onTimer = (): void => {
     this.#applyDue = true;
-    this.#schedule();
+    this.#scheduleReplica();
   };
 
   constructor(
@@ -48,14 +48,14 @@ export class Applier {
     groupId: number,
     applied: number,
     limits: NodeLimits,
-    schedule: () => void,
+    scheduleReplica: () => void,
     timer: CoalescingTimer,
   ) {
     this.#timer = timer;
     this.#stateMachine = stateMachine;
     this.#groupId = groupId;
     this.#limits = limits;
-    this.#schedule = schedule;
+    this.#scheduleReplica = scheduleReplica;
     this.#targetIndex = applied;
     this.#submittedForExecution = applied;
     this.#submittedForApply = applied;

@@ -59,7 +59,7 @@ export class LeaderEntries {
   /** Proposes the next membership configuration, if one is needed. Only one can be uncommitted at a time. */
   proposeConf(): void {
     const { raft, proposals } = this.#replica;
-    const next = this.#confEntries.nextProposal(raft, this.#mayReconfigure());
+    const next = this.#confEntries.nextProposal(raft, this.#areSplitsComplete());
     if (next === null) return;
     const record = proposals.internalRecord(next.payload);
     const proposed = raft.proposeConf(sizeOf(record), next.configuration);
@@ -70,7 +70,9 @@ export class LeaderEntries {
 
   /** Returns the reason why the group cannot split now, or an empty string if it can. */
   splitBlocker(): string {
-    return this.#mayReconfigure() ? this.#confEntries.splitBlocker(this.#replica.raft) : 'another split is in progress';
+    return this.#areSplitsComplete()
+      ? this.#confEntries.splitBlocker(this.#replica.raft)
+      : 'another split is in progress';
   }
 
   /**
@@ -92,7 +94,7 @@ export class LeaderEntries {
    * Returns whether no split is in progress, so that a configuration change or another split may start. Returns false
    * until the no-op entry is applied, because the log may still hold an unapplied split from an earlier term.
    */
-  #mayReconfigure(): boolean {
+  #areSplitsComplete(): boolean {
     const { applier, splits } = this.#replica;
     return applier.applied >= this.#noopEntry.index && splits.isComplete(applier.applied);
   }

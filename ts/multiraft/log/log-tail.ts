@@ -21,7 +21,7 @@ export class LogTail {
   readonly #clock: LogClock;
   #end: LogEnd;
   /** Set by `raiseRevision` until the next record is sealed. Zero otherwise. */
-  #revisionFloor = 0;
+  #revisionToExceed = 0;
 
   /** @param term - The term of the last entry in the log that was recovered from disk. */
   constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
@@ -52,7 +52,7 @@ export class LogTail {
 
   /** Makes the next record start above `revision`, skipping at most `REVISIONS_SKIPPED_MAX` revisions. */
   raiseRevision(revision: number): void {
-    this.#revisionFloor = Math.max(this.#revisionFloor, revision);
+    this.#revisionToExceed = Math.max(this.#revisionToExceed, revision);
   }
 
   /**
@@ -62,9 +62,9 @@ export class LogTail {
   seal(entry: Entry, kind: number, { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>): void {
     const { index, term } = entry;
     const time = this.#clock.next(this.#end.time);
-    const skipped = Math.min(Math.max(0, this.#revisionFloor + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
+    const skipped = Math.min(Math.max(0, this.#revisionToExceed + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
     const firstRevision = this.#end.nextRevision + skipped;
-    this.#revisionFloor = 0;
+    this.#revisionToExceed = 0;
     const groupId = this.#groupId;
     const sealedEnd = this.#log.sealRecord(
       slab.bytes,

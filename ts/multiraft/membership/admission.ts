@@ -84,7 +84,7 @@ export class Admission {
   readonly #warnings: MembershipWarnings;
   /** Non-empty while another process runs with a copy of this data directory. */
   #duplicateNodeWarning = '';
-  #replacesFormerMember = false;
+  #hasFoundFormerCluster = false;
   readonly #changeLogger: MembershipChangeLogger;
 
   constructor(
@@ -265,7 +265,7 @@ export class Admission {
    * True if this node is about to bootstrap a single-node cluster, but may be a wiped member of a larger one. That is
    * possible only if it has a peer address, at which other nodes could have joined it.
    */
-  get #mayReplaceFormerMember(): boolean {
+  get #mayHaveFormerCluster(): boolean {
     const { nodeId, initialCluster } = this.#options;
     const { state: membershipState, isInitialCluster } = this.membership;
     return (
@@ -278,7 +278,7 @@ export class Admission {
 
   #checkForFormerCluster({ node, knownDirectoryId }: PeerHello): void {
     if (knownDirectoryId === null || knownDirectoryId === this.membership.directoryId) return;
-    this.#replacesFormerMember = true;
+    this.#hasFoundFormerCluster = true;
     this.membership.markIdentityMismatch();
     this.#onIdentityMismatch(`node ${node} belongs to a cluster that records a different data directory for this node`);
   }
@@ -289,8 +289,8 @@ export class Admission {
    */
   tryAdmit(): void {
     const isStillWaiting =
-      this.#mayReplaceFormerMember && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
-    if (isStillWaiting || this.#replacesFormerMember) return;
+      this.#mayHaveFormerCluster && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
+    if (isStillWaiting || this.#hasFoundFormerCluster) return;
     if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized()))
       return;
     this.membership.admit();
@@ -301,7 +301,7 @@ export class Admission {
 
   /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
   retryAdmission(): void {
-    if (this.#persistence.isRetryPending || this.#mayReplaceFormerMember) this.tryAdmit();
+    if (this.#persistence.isRetryPending || this.#mayHaveFormerCluster) this.tryAdmit();
   }
 
   /**
@@ -362,7 +362,7 @@ export class Admission {
     const { directoryId, clusterId, highestNodeId } = this.membership;
     // An equal bootstrap id (a hash of the cluster's name and initial nodes) means that the peer may be from this
     // node's former cluster. Ignore which node id the peer dialled: a wiped node that had joined has lost its id too.
-    if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.bootstrapId)
+    if (this.#mayHaveFormerCluster && peerHello.bootstrapId === storage.identity.bootstrapId)
       this.#checkForFormerCluster(peerHello);
     const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
     const { bootstrapId } = storage.identity;

@@ -35,7 +35,7 @@ interface FollowerSlot {
 export class CommitPiggyback {
   readonly #timer: CoalescingTimer;
   readonly #delayMsMax: number;
-  readonly #schedule: () => void;
+  readonly #scheduleReplica: () => void;
   readonly #followers = new Map<ReplicaId, FollowerSlot>();
   #due = false;
 
@@ -43,10 +43,10 @@ export class CommitPiggyback {
    * @param timer - Shared by all groups of the node.
    * @param scheduleReplica - Requests a processing pass of the replica, which calls `takeDue`.
    */
-  constructor(timer: CoalescingTimer, tickMs: number, schedule: () => void) {
+  constructor(timer: CoalescingTimer, tickMs: number, scheduleReplica: () => void) {
     this.#timer = timer;
     this.#delayMsMax = Math.max(DELAY_PER_GROUP_MS, tickMs);
-    this.#schedule = schedule;
+    this.#scheduleReplica = scheduleReplica;
   }
 
   /** Returns the messages to send now, and keeps the heartbeats that can be delayed. */
@@ -65,7 +65,7 @@ export class CommitPiggyback {
   /** Ends the delay, so that the kept heartbeats are sent when the replica is next processed. */
   readonly flushSoon = (): void => {
     this.#due = true;
-    this.#schedule();
+    this.#scheduleReplica();
   };
 
   /** Removes and returns the heartbeats whose delay has ended. */

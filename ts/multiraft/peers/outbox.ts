@@ -15,8 +15,8 @@ const ARENA_BYTES = 1024 * 1024;
 // Records (encoded log entries) that are read from disk for a lagging follower are copied into pooled buffers.
 // Allocating new ones would trigger several garbage collections per second, and delay clients. An append that does not
 // fit gets its own buffer.
-const POOLED_BYTES = 256 * 1024;
-const POOLED_MAX = 8;
+const POOLED_BUFFER_BYTES = 256 * 1024;
+const POOLED_BUFFERS_MAX = 8;
 /** The frame's fixed prefix, plus an allowance for the encoding around the list of messages. */
 const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
@@ -53,7 +53,7 @@ interface PeerQueue {
   /** The local replicas with appends in `messages`, and the recipient of each. */
   readonly sources: Map<AppendSource, ReplicaId>;
   /** The local replicas with a disk read in progress, and the appends that wait for each read. */
-  readonly waiting: Map<AppendSource, QueuedAppend[]>;
+  readonly awaitingDisk: Map<AppendSource, QueuedAppend[]>;
 }
 
 /**
@@ -88,7 +88,7 @@ export class Outbox {
     for (const message of messages) {
       const queue = this.#queueFor(nodeOf(message.to));
       const hasNoEntries = message.type !== 'append' || message.last === message.index;
-      const waiting = hasNoEntries || queue.waiting.size === 0 ? undefined : queue.waiting.get(source);
+      const waiting = hasNoEntries || queue.awaitingDisk.size === 0 ? undefined : queue.awaitingDisk.get(source);
       if (hasNoEntries) this.#enqueue(queue, source.groupId, message, /* bytes */ null);
       else if (waiting !== undefined) waiting.push({ append: message, epoch: source.epoch });
       else this.#enqueueAppend(queue, source, message);
@@ -107,7 +107,7 @@ export class Outbox {
   #queueFor(node: number): PeerQueue {
     let queue = this.#queues.get(node);
     if (queue === undefined) {
-      queue = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), waiting: new Map() };
+      queue = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), awaitingDisk: new Map() };
       this.#queues.set(node, queue);
     }
     return queue;
@@ -180,7 +180,7 @@ export class Outbox {
   }
 
   #returnToPool(buffers: readonly Uint8Array[]): void {
-    for (const buffer of buffers) if (this.#pool.length < POOLED_MAX) this.#pool.push(buffer);
+    for (const buffer of buffers) if (this.#pool.length < POOLED_BUFFERS_MAX) this.#pool.push(buffer);
   }
 
   // SAFETY: an append's records are read from disk after the Raft core has created the message.
@@ -191,11 +191,11 @@ export class Outbox {
   // Assumes: Raft retransmits dropped appends (`onSendFailed` makes the leader probe).
   // Tested:  test/multiraft/outbox.test.ts, test/kv/faults.test.ts
   #readFromDisk(queue: PeerQueue, source: AppendSource, append: Append): void {
-    const laterAppends = queue.waiting.get(source) ?? [];
-    queue.waiting.set(source, laterAppends);
+    const laterAppends = queue.awaitingDisk.get(source) ?? [];
+    queue.awaitingDisk.set(source, laterAppends);
     const epoch = source.epoch;
     const tag = this.#tags.register((status, buffer, start, end) => {
-      queue.waiting.delete(source);
+      queue.awaitingDisk.delete(source);
       if (status !== 0 || !source.mayStillSend(append, epoch)) {
         source.onSendFailed(append.to);
         return;
@@ -205,7 +205,7 @@ export class Outbox {
         // Skip appends that are no longer valid, or that the follower has acknowledged in the meantime. Reading such
         // duplicates from disk would delay the entries that the follower still needs.
         if (!source.mayStillSend(next.append, next.epoch) || source.isAcknowledged(next.append)) continue;
-        const waiting = queue.waiting.get(source);
+        const waiting = queue.awaitingDisk.get(source);
         if (waiting === undefined) this.#enqueueAppend(queue, source, next.append);
         else waiting.push(next);
       }
@@ -215,7 +215,8 @@ export class Outbox {
 
   /** @param borrowed - Bytes in the storage engine's buffer, which are valid only during this call. */
   #enqueueCopy(queue: PeerQueue, source: AppendSource, append: Append, borrowed: Uint8Array): void {
-    const buffer = borrowed.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
+    const buffer =
+      borrowed.length > POOLED_BUFFER_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BUFFER_BYTES));
     buffer?.set(borrowed);
     const bytes = buffer === null ? borrowed.slice() : buffer.subarray(0, borrowed.length);
     this.#enqueue(queue, source.groupId, append, bytes, source, buffer);

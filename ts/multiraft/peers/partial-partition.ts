@@ -53,7 +53,7 @@ export class PartitionDetector<Waiter> {
   /** The number of peers that each node, including this one, cannot reach. */
   readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
   /** For each node whose count is above the minimum, the time at which it rose above it. */
-  #worseSince = new Map<number, number>();
+  #aboveMinimumSince = new Map<number, number>();
   /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
@@ -71,7 +71,7 @@ export class PartitionDetector<Waiter> {
    * here: `node` may have noticed the problem earlier, and already be transferring its leaderships.
    */
   hasBrokenLink(node: number): boolean {
-    return this.#brokenAt.has(node) || this.#worseSince.has(node);
+    return this.#brokenAt.has(node) || this.#aboveMinimumSince.has(node);
   }
 
   /** Records a peer's count, or handles its `reconnect` request by closing the link, which is then dialled again. */
@@ -136,8 +136,8 @@ export class PartitionDetector<Waiter> {
   #updateBrokenLinks(now: number): void {
     const fewest = Math.min(...[...this.#unreachableCounts.values()].map(({ count }) => count));
     const worse = [...this.#unreachableCounts].filter(([, { count }]) => count > fewest);
-    this.#worseSince = new Map(worse.map(([node]) => [node, this.#worseSince.get(node) ?? now]));
-    for (const [node, since] of this.#worseSince) if (now - since >= GRACE_MS) this.#brokenAt.set(node, now);
+    this.#aboveMinimumSince = new Map(worse.map(([node]) => [node, this.#aboveMinimumSince.get(node) ?? now]));
+    for (const [node, since] of this.#aboveMinimumSince) if (now - since >= GRACE_MS) this.#brokenAt.set(node, now);
     for (const [node, at] of this.#brokenAt) if (now - at > HOLD_DOWN_MS) this.#brokenAt.delete(node);
   }
 
@@ -146,11 +146,13 @@ export class PartitionDetector<Waiter> {
     const { raft } = replica;
     if (raft.role !== 'leader') return;
     const countOf = (replicaId: number): number => this.#unreachableCounts.get(nodeOf(replicaId))?.count ?? ownCount;
-    const candidates = raft.conf.voters.filter(
+    const betterVoters = raft.conf.voters.filter(
       (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(raft.healthOf(replicaId)),
     );
     // `some` stops at the first voter to which a transfer can start.
-    if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee)))
+    if (
+      betterVoters.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => replica.transferLeadership(transferee))
+    )
       replica.schedule();
   }
 }

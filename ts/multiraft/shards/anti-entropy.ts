@@ -53,16 +53,16 @@ export class AntiEntropy {
   }
 
   /** Handles a peer's `digests`: either a single one of its whole shard map, or one per bucket. */
-  onDigest(from: number, sums: readonly number[]): void {
+  onDigest(from: number, digests: readonly number[]): void {
     const { shardMap, controlMessages } = this.#options;
     const { total, buckets } = shardMap.digest;
-    if (sums.length > 1)
-      for (const descriptor of shardMap.descriptorsDifferingFrom(sums))
+    if (digests.length > 1)
+      for (const descriptor of shardMap.descriptorsDifferingFrom(digests))
         controlMessages.send(from, { type: 'descriptor', ...descriptor });
-    else if (sums[0] !== total) this.#sendDigest(from, buckets);
+    else if (digests[0] !== total) this.#sendDigest(from, buckets);
   }
 
-  #sendDigest(node: number, sums: readonly number[]): void {
-    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums });
+  #sendDigest(node: number, digests: readonly number[]): void {
+    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums: digests });
   }
 }

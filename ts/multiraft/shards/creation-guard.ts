@@ -90,9 +90,9 @@ export class CreationGuard<Waiter> {
       if (range === null) {
         // The other group has no state yet. An ancestor has a lower group id than its descendants, and its start key is
         // not after theirs.
-        const mayContainStart =
+        const mayBeRelated =
           otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
-        if (mayContainStart) return true;
+        if (mayBeRelated) return true;
       } else if (!range.system && Buffer.compare(range.start, start) <= 0) {
         // An empty end key means that the range is unbounded.
         if (range.end.length === 0 || Buffer.compare(start, range.end) < 0) return true;

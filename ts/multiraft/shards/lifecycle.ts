@@ -133,10 +133,10 @@ export class ReplicaLifecycle<Waiter> {
   tombstoneLostReplicas(): boolean {
     // Null if it is not known yet whether the meta group has split, and zero if it has not.
     const { replicaToTombstone } = this.#creationGuard;
-    const isKnown =
+    const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
     if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
-    if (replicaToTombstone === 0 || isKnown) return true;
+    if (replicaToTombstone === 0 || isFirstShardAccountedFor) return true;
     this.#deleteReplica(FIRST_SHARD, replicaToTombstone);
     return false;
   }
@@ -211,7 +211,7 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
-    if (shard !== undefined && shard.members.id <= replicaId) this.#remove(shard);
+    if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndDelete(shard);
     const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
     if (lostReplicaId !== 0) this.#deleteReplica(group, lostReplicaId);
   }
@@ -227,7 +227,7 @@ export class ReplicaLifecycle<Waiter> {
       const shard = this.#shards.get(localReplica.groupId);
       if (shard === undefined) continue;
       const { role, transferee } = localReplica.raft;
-      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
+      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#stopAndDelete(shard);
       else this.#checkMembership(shard);
     }
   }
@@ -360,7 +360,7 @@ export class ReplicaLifecycle<Waiter> {
     return localReplica;
   }
 
-  #remove({ localReplica, members }: LocalShard<Waiter>): void {
+  #stopAndDelete({ localReplica, members }: LocalShard<Waiter>): void {
     const { groupId: group } = localReplica;
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);

@@ -64,7 +64,7 @@ export class Quiescence<Waiter> {
   readonly activeReplicas = new Set<Replica<Waiter>>();
   readonly #options: QuiescenceOptions;
   readonly #idle = new Map<Replica<Waiter>, IdlePeriod>();
-  readonly #requests = new Map<Replica<Waiter>, QuiesceRequest>();
+  readonly #quiesceRequests = new Map<Replica<Waiter>, QuiesceRequest>();
   /** For each quiescent replica, the time at which it last agreed to quiesce, oldest first. */
   readonly #quiescentSince = new Map<Replica<Waiter>, number>();
   /**
@@ -114,7 +114,7 @@ export class Quiescence<Waiter> {
 
   unquiesce(replica: Replica<Waiter>): void {
     this.#idle.delete(replica);
-    this.#requests.delete(replica);
+    this.#quiesceRequests.delete(replica);
     if (this.#quiescentSince.delete(replica))
       for (const replicas of this.#quiescentByPeer.values()) replicas.delete(replica);
     this.activeReplicas.add(replica);
@@ -158,11 +158,12 @@ export class Quiescence<Waiter> {
     // When reconfirmation is due, a leader repeats its request, and unquiesces if the replies take longer than an
     // election timeout. A follower unquiesces if no request arrives for another whole interval.
     for (const [replica, since] of this.#quiescentSince) {
-      const lateMs = now - since - RECONFIRM_INTERVAL_MS;
-      if (lateMs <= 0) break;
+      const overdueMs = now - since - RECONFIRM_INTERVAL_MS;
+      if (overdueMs <= 0) break;
       const isLeader = replica.raft.role === 'leader';
-      if (isLeader && !this.#requests.has(replica)) this.#requestQuiesce(replica, now);
-      else if (lateMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS)) this.unquiesce(replica);
+      if (isLeader && !this.#quiesceRequests.has(replica)) this.#requestQuiesce(replica, now);
+      else if (overdueMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS))
+        this.unquiesce(replica);
     }
   }
 
@@ -175,7 +176,7 @@ export class Quiescence<Waiter> {
     const { term, index } = message;
     if (message.type === 'quiesce') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
-      if (!replica.isCaughtUp) {
+      if (!replica.isSettled) {
         replica.applyNow(); // apply the backlog, so that this follower can agree to the leader's next request
         return;
       }
@@ -183,7 +184,7 @@ export class Quiescence<Waiter> {
       this.#options.controlMessages.send(from, { type: 'quiesced', group, term, index });
       return;
     }
-    const request = this.#requests.get(replica);
+    const request = this.#quiesceRequests.get(replica);
     if (request === undefined || request.term !== term || request.index !== index) return;
     request.pendingNodes.delete(from);
     if (request.pendingNodes.size === 0) this.#quiesce(replica);
@@ -200,7 +201,7 @@ export class Quiescence<Waiter> {
     const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
     if (raft.conf.voteResult(isReachable) !== 'won') return;
-    this.#requests.set(replica, { index, term, pendingNodes });
+    this.#quiesceRequests.set(replica, { index, term, pendingNodes });
     for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'quiesce', group, term, index });
     if (pendingNodes.size === 0) this.#quiesce(replica);
   }

@@ -6,7 +6,7 @@ import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
 /** The parent's view of a group that a split has created. */
-export interface SplitChild {
+export interface PendingChild {
   /** True once the child has committed an entry of its own, which means that a quorum of its replicas exists. */
   readonly hasCommitted: boolean;
 }
@@ -25,7 +25,7 @@ export interface SplitChild {
 /** Tracks the splits of one group that are in progress. */
 export class SplitTracker {
   #lastSplitIndex = 0;
-  #pendingChildren: readonly SplitChild[] = [];
+  #pendingChildren: readonly PendingChild[] = [];
   /** The number of splits applied since this process started. */
   appliedCount = 0;
 
@@ -38,7 +38,7 @@ export class SplitTracker {
     this.#lastSplitIndex = Math.min(this.#lastSplitIndex, index);
   }
 
-  onChildCreated(child: SplitChild): void {
+  onChildCreated(child: PendingChild): void {
     this.appliedCount += 1;
     this.#pendingChildren = [...this.#pendingChildren, child];
   }

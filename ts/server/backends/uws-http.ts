@@ -74,9 +74,9 @@ export class UwsBackendResponse implements BackendResponse {
   readonly #headOnly: boolean;
   readonly #idleMs: number;
   /** True once the handler has supplied the whole response. Part of it may still be unsent. */
-  #ended = false;
+  #isHandlerDone = false;
   /** True once the native response has ended or was aborted. It must not be called after that. */
-  #finished = false;
+  #isNativeReleased = false;
   /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
   #abortListener: (() => void) | undefined;
   #resolveDrained: (() => void) | undefined;
@@ -98,12 +98,12 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   get #isUnwritable(): boolean {
-    return this.aborted || this.#ended;
+    return this.aborted || this.#isHandlerDone;
   }
 
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
     if (this.#isUnwritable) return;
-    this.#ended = true;
+    this.#isHandlerDone = true;
     const closeConnection = headers.Connection === 'close';
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
     if (!this.#headOnly && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
@@ -140,7 +140,7 @@ export class UwsBackendResponse implements BackendResponse {
       this.#writeHead(status, headers);
       writeMore();
     });
-    if (!this.#finished) this.#startRetryTimer(() => this.#native.cork(writeMore));
+    if (!this.#isNativeReleased) this.#startRetryTimer(() => this.#native.cork(writeMore));
   }
 
   start(status: number, headers: ResponseHeaders): void {
@@ -179,7 +179,7 @@ export class UwsBackendResponse implements BackendResponse {
 
   end(): void {
     if (this.#isUnwritable) return;
-    this.#ended = true;
+    this.#isHandlerDone = true;
     this.#native.cork(() => {
       if (this.#headOnly) this.#native.endWithoutBody();
       else this.#native.end();
@@ -188,14 +188,14 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   finished(): Promise<void> {
-    if (this.aborted || this.#finished) return Promise.resolve();
+    if (this.aborted || this.#isNativeReleased) return Promise.resolve();
     return new Promise((resolve) => {
       this.#resolveFinished = resolve;
     });
   }
 
   destroy(): void {
-    if (!this.aborted && !this.#finished) this.#native.close();
+    if (!this.aborted && !this.#isNativeReleased) this.#native.close();
   }
 
   abortStream(finalChunk: string): void {
@@ -232,14 +232,14 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   #finish(): void {
-    this.#finished = true;
+    this.#isNativeReleased = true;
     this.#stopRetryTimer();
     this.#notifyDrained();
     this.#resolveFinished?.();
   }
 
   #handleAbort(): void {
-    if (this.#finished) return;
+    if (this.#isNativeReleased) return;
     this.aborted = true;
     this.#abortListener?.();
     this.onAborted?.();

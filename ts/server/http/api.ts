@@ -92,11 +92,13 @@ export class HttpApi {
   handleRequest(request: BackendRequest, response: BackendResponse): void {
     this.stats.requests += 1;
     this.stats.inFlight += 1;
-    const isTraced = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
-    void (isTraced ? this.#respondTraced(request, response) : this.#respond(request, response)).finally(() => {
-      this.stats.inFlight -= 1;
-      if (this.stats.inFlight === 0) this.#onIdle?.();
-    });
+    const hasTraceSubscribers = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
+    void (hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response)).finally(
+      () => {
+        this.stats.inFlight -= 1;
+        if (this.stats.inFlight === 0) this.#onIdle?.();
+      },
+    );
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */

@@ -76,9 +76,9 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
   const id = Number(match?.[2] ?? Number.NaN);
   const secret = Buffer.from(match?.[3] ?? '', 'hex');
   const sequence = Number(match?.[4] ?? Number.NaN);
-  const areValidNumbers = [id, sequence].every((number) => Number.isSafeInteger(number) && number > 0);
+  const areIdAndSequenceValid = [id, sequence].every((number) => Number.isSafeInteger(number) && number > 0);
   // An all-zero secret means "no session" in the binary protocol, so it is rejected.
-  if (areValidNumbers && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
+  if (areIdAndSequenceValid && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
     return { group, session: { id, secret }, sequence };
   throw badRequest(
     'Idempotency-Key must be <session>-<number>, with a session from POST /v1/sessions and the numbers 1, 2, 3, ... ' +

@@ -17,14 +17,14 @@ export function requiredHttpPermissions({
   // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
   // Access control treats stale reads separately, because a node serves them without a leader.
-  const withConsistency = (permission: Permission): Permission[] =>
+  const markIfStaleRead = (permission: Permission): Permission[] =>
     query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission];
   if (path.startsWith(KEY_PATH))
-    return withConsistency(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
+    return markIfStaleRead(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':
-      return withConsistency(permissionForQuery(right, query));
+      return markIfStaleRead(permissionForQuery(right, query));
     case '/v1/watch':
       return [permissionForQuery('read', query)];
     case '/v1/transact': {

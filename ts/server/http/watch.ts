@@ -33,9 +33,9 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
   caller.setWatchCount(1);
   const watchAbort = new AbortController();
   const unsubscribers = [context.signal, context.closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
-  let isIdle = false;
+  let isWaitingForChanges = false;
   const keepaliveTimer = setInterval(() => {
-    if (!isIdle) return;
+    if (!isWaitingForChanges) return;
     // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to another
     // node.
     if (deps.service.leader.id === 0) watchAbort.abort();
@@ -45,10 +45,10 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
     for await (const { changes, cursor } of deps.kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
       const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
-      isIdle = false;
+      isWaitingForChanges = false;
       await writeChunk(context, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
       if (response.aborted) break;
-      isIdle = true;
+      isWaitingForChanges = true;
     }
   } catch (error) {
     // The KeyValue client reports invalid watch options as a TypeError or RangeError.

@@ -114,10 +114,10 @@ export class Broker {
     for (const feed of feeds) feed.retain();
     try {
       const emptyRequest = feeds.length === 0 ? undefined : this.#store.run({ commands: [], keys: [], resp3: false });
-      const started = feeds.map((feed) => feed.started());
+      const started = feeds.map((feed) => feed.whenStarted());
       const [emptyResult] = await Promise.all([emptyRequest, previousCommands, ...started]);
       // A feed that has failed and restarted returns a different promise.
-      if (feeds.some((feed, i) => feed.started() !== started[i]))
+      if (feeds.some((feed, i) => feed.whenStarted() !== started[i]))
         throwRedisError('TRYAGAIN this node missed messages while subscribing');
       const { pattern: patterns } = this.#subscribers;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)

@@ -28,7 +28,7 @@ export class ChangeFeed {
   readonly #deps: WatchDeps;
   readonly #consumer: ChangeFeedConsumer;
   #refCount = 0;
-  #running: { readonly started: Promise<unknown>; readonly abortController: AbortController } | undefined;
+  #running: { readonly whenStarted: Promise<unknown>; readonly abortController: AbortController } | undefined;
   #lingerTimer: Timer | undefined;
 
   constructor(deps: WatchDeps, consumer: ChangeFeedConsumer) {
@@ -56,24 +56,24 @@ export class ChangeFeed {
    *
    * @throws EraftError if the shards' change logs cannot be opened.
    */
-  started(): Promise<unknown> {
+  whenStarted(): Promise<unknown> {
     if (this.#running === undefined) {
       const deps = this.#deps;
       const abortController = new AbortController();
-      const started = startCursors(
+      const whenStarted = startCursors(
         deps,
         /* all keys */ resolveRange({}),
         deps.clock.now() + deps.timeoutMs,
         abortController.signal,
       );
-      this.#running = { started, abortController };
-      this.#follow(started, abortController.signal).catch((error) => {
+      this.#running = { whenStarted, abortController };
+      this.#follow(whenStarted, abortController.signal).catch((error) => {
         if (abortController.signal.aborted) return;
         this.#stop();
         this.#consumer.onGap(error);
       });
     }
-    return this.#running.started;
+    return this.#running.whenStarted;
   }
 
   async #follow(started: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {

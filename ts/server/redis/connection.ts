@@ -41,7 +41,7 @@ const LINGER_MS = 1_000;
 
 export class RedisConnection implements SessionConnection {
   readonly address: string;
-  readonly certificate: string | undefined;
+  readonly certificateName: string | undefined;
   /** The memory that this connection's requests, replies and subscriptions use. */
   memoryBytes = 0;
   isClosed = false;
@@ -56,11 +56,11 @@ export class RedisConnection implements SessionConnection {
   /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
   #inFlight = 0;
-  #queuedWrites = 0;
+  #queuedWriteCount = 0;
   /** The memory of the queued and running commands. */
   #requestBytes = 0;
   /** The bytes of completed replies that the operating system has not yet accepted. */
-  #unreadBytes = 0;
+  #unflushedBytes = 0;
   /** The memory of `#reader` that is already included in `memoryBytes`. */
   #readerBytes = 0;
   /**
@@ -74,7 +74,7 @@ export class RedisConnection implements SessionConnection {
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
-    this.certificate = authenticatedClientName(socket);
+    this.certificateName = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
     this.#context = context;
@@ -94,7 +94,7 @@ export class RedisConnection implements SessionConnection {
   /** Sends a pub/sub message after the replies that are already pending. */
   push(message: Reply): void {
     if (this.#isEnding) return;
-    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
+    if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
     else this.#reserveReplySlot()(message);
   }
 
@@ -154,14 +154,14 @@ export class RedisConnection implements SessionConnection {
   readonly #pump = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
     this.#sendReadyReplies();
-    const isFull = this.#parseRequests();
+    const isParsingPaused = this.#parseRequests();
     this.#startQueued();
-    const mustWait = (isFull || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
+    const mustWait = (isParsingPaused || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
     if (mustWait) this.#context.timeSlicer.defer(this.#pump);
-    if (isFull) this.#socket.pause();
+    if (isParsingPaused) this.#socket.pause();
     else this.#socket.resume();
     const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
-    if (!shouldClose || this.#replySlots.length > 0 || this.#unreadBytes > 0 || this.isClosed) return;
+    if (!shouldClose || this.#replySlots.length > 0 || this.#unflushedBytes > 0 || this.isClosed) return;
     this.#isEnding = true;
     this.#destroyAfter(LINGER_MS);
     this.#socket.end(this.#finalReply ?? '', 'latin1');
@@ -180,7 +180,7 @@ export class RedisConnection implements SessionConnection {
         if (args === undefined) break;
         const parsed = lookUpCommand(args);
         this.#queued.push(parsed);
-        if (parsed.command?.ordering === 'write') this.#queuedWrites++;
+        if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
         this.#trackRequestBytes(estimateMemoryBytes(args));
       }
       if (this.#socket.readableEnded) this.#finalReply ??= '';
@@ -199,11 +199,16 @@ export class RedisConnection implements SessionConnection {
     if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
-      if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
+      if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unflushedBytes >= PAUSE_BYTES)
+        break;
       // A GET between writes is itself ordered as a write, so that it does not stall the pipeline.
-      const ordering = orderingFor(this.#session, parsed, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
+      const ordering = orderingFor(
+        this.#session,
+        parsed,
+        this.#activeOrdering === 'write' && this.#queuedWriteCount > 0,
+      );
       if (!this.#canStart(ordering)) break;
-      if (parsed.command?.ordering === 'write') this.#queuedWrites--;
+      if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
       this.#run(parsed, ordering);
       startedCount++;
       if (this.#context.timeSlicer.isExhausted) break;
@@ -252,7 +257,7 @@ export class RedisConnection implements SessionConnection {
     return (reply) => {
       slot.reply = reply;
       this.#session.caller?.recordBytesSent(reply.length);
-      this.#unreadBytes += reply.length;
+      this.#unflushedBytes += reply.length;
       this.trackMemory(reply.length);
       this.#schedulePump();
     };
@@ -269,8 +274,8 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.splice(0, count);
     const bytes = text.length;
     this.#socket.write(text, 'latin1', () => {
-      const wasPaused = this.#unreadBytes >= PAUSE_BYTES;
-      this.#unreadBytes -= bytes;
+      const wasPaused = this.#unflushedBytes >= PAUSE_BYTES;
+      this.#unflushedBytes -= bytes;
       this.trackMemory(-bytes);
       if (wasPaused || this.#finalReply !== undefined) this.#schedulePump();
     });

@@ -26,11 +26,11 @@ export function literalPrefix(pattern: string): string {
 
 /** Backtracks only to the most recent star, so the time is at most the product of both lengths. */
 export function matchesGlob(pattern: string, text: string): boolean {
-  let [patternIndex, afterLastStar, backtrackIndex] = [0, -1, 0];
+  let [patternIndex, afterLastStar, textIndexAtStar] = [0, -1, 0];
   for (let textIndex = 0; textIndex < text.length; ) {
     if (pattern[patternIndex] === '*') {
       afterLastStar = ++patternIndex;
-      backtrackIndex = textIndex;
+      textIndexAtStar = textIndex;
       if (patternIndex === pattern.length) return true;
       continue;
     }
@@ -38,7 +38,7 @@ export function matchesGlob(pattern: string, text: string): boolean {
     if (patternIndex >= 0) continue;
     if (afterLastStar < 0) return false;
     patternIndex = afterLastStar;
-    textIndex = ++backtrackIndex;
+    textIndex = ++textIndexAtStar;
   }
   while (pattern[patternIndex] === '*') patternIndex++;
   return patternIndex >= pattern.length;

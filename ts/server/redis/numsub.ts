@@ -54,7 +54,7 @@ export class ClusterNumsub {
     });
     this.#feed.retain();
     try {
-      await this.#feed.started();
+      await this.#feed.whenStarted();
       await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
       const timer = this.#store.deps.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;

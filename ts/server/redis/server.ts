@@ -28,7 +28,7 @@ export type { RedisService, RedisStats };
 
 const SCRIPTS_BYTES_MAX = 16 * MiB;
 const CURSORS_BYTES_MAX = 8 * MiB;
-const KEEP_ALIVE_MS = 60_000;
+const TCP_KEEP_ALIVE_MS = 60_000;
 /**
  * With TLS, this many connections beyond the limit may complete the handshake, so that they can receive the error
  * reply.
@@ -77,7 +77,7 @@ export class RedisServer {
     noDelay: true,
     allowHalfOpen: true,
     keepAlive: true,
-    keepAliveInitialDelay: KEEP_ALIVE_MS,
+    keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
   });
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;

@@ -39,7 +39,7 @@ export interface RedisContext {
 export interface SessionConnection {
   readonly address: string;
   /** The common name of the client's verified certificate. */
-  readonly certificate: string | undefined;
+  readonly certificateName: string | undefined;
   readonly isClosed: boolean;
   /** Sends an out-of-band message after the replies that are already pending. */
   push(message: Reply): void;
@@ -90,9 +90,11 @@ export class Session {
     this.clientInfo.name = '';
     this.caller?.close();
     this.caller = undefined;
-    const { certificate } = this.connection;
+    const { certificateName } = this.connection;
     // This succeeds without AUTH if access control is off, or if the certificate identifies a user.
-    const authError = this.authenticate(certificate === undefined ? undefined : { user: '', secret: '', certificate });
+    const authError = this.authenticate(
+      certificateName === undefined ? undefined : { user: '', secret: '', certificate: certificateName },
+    );
     if (authError !== undefined) this.context.preAuth.add(this.connection);
   }
 

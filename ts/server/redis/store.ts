@@ -89,7 +89,7 @@ export class RedisResult {
 const BYTES_CODEC = createCodec(/* keys */ 'bytes', /* values */ 'bytes');
 const RESULT_DECODER: ResultDecoder = {
   // A blind write would return only its revision.
-  isBlind: false,
+  returnsOnlyRevision: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
     // For a Redis request, the result's `revision` field carries a RESULT_STATUS.

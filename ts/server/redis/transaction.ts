@@ -30,7 +30,7 @@ export class Transaction {
   #queue: QueuedCommand[] | undefined;
   #queuedBytes = 0;
   #memoryBytes = 0;
-  #hasFailed = false;
+  #hasRejectedCommand = false;
   #isWatchInvalid = false;
 
   constructor(session: Session) {
@@ -77,7 +77,7 @@ export class Transaction {
 
   /** Records that a command was rejected before it was queued, which makes EXEC fail with EXECABORT. */
   markFailed(): void {
-    this.#hasFailed = this.isOpen;
+    this.#hasRejectedCommand = this.isOpen;
   }
 
   /** Records that a watched key has or may have changed, which makes EXEC return nil. */
@@ -89,7 +89,7 @@ export class Transaction {
     this.#queue = undefined;
     this.#watched.clear();
     this.#queuedBytes = 0;
-    this.#hasFailed = false;
+    this.#hasRejectedCommand = false;
     this.#isWatchInvalid = false;
     if (this.#memoryBytes > 0) this.#trackMemory(-this.#memoryBytes);
     return OK;
@@ -128,11 +128,15 @@ export class Transaction {
 
   async exec(): Promise<Reply> {
     const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
-    const [watched, hasFailed, isWatchInvalid] = [[...this.#watched], this.#hasFailed, this.#isWatchInvalid];
+    const [watched, hasRejectedCommand, isWatchInvalid] = [
+      [...this.#watched],
+      this.#hasRejectedCommand,
+      this.#isWatchInvalid,
+    ];
     const { resp3, context, caller } = this.#session;
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
-    if (hasFailed) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
+    if (hasRejectedCommand) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
     if (isWatchInvalid) return abortedReply;
     // An empty transaction must not reach the log: EXEC is exempt from quotas, so a client could flood the log for
     // free.

@@ -66,7 +66,7 @@ export class ConnectionHub implements ConnectionDeps {
   #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, /* endpoints */ '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
-  #onIdle: (() => void) | undefined;
+  #onNoFramesInFlight: (() => void) | undefined;
   #onAllClosed: (() => void) | undefined;
 
   constructor(limits: ServerLimits, logger: Logger, { clock, defer }: HubTiming = SYSTEM_TIMING) {
@@ -185,7 +185,7 @@ export class ConnectionHub implements ConnectionDeps {
     this.requestMemory.release(bytes + ITEM_OVERHEAD_BYTES);
     this.stats.bytesInFlight -= bytes;
     this.stats.framesInFlight -= 1;
-    if (this.stats.framesInFlight === 0) this.#onIdle?.();
+    if (this.stats.framesInFlight === 0) this.#onNoFramesInFlight?.();
   }
 
   onConnectionClosed(connection: ClientConnection, frames: number, bytes: number, code: number): void {
@@ -194,7 +194,7 @@ export class ConnectionHub implements ConnectionDeps {
     this.stats.bytesInFlight -= bytes;
     this.stats.framesInFlight -= frames;
     this.requestMemory.release(bytes + frames * ITEM_OVERHEAD_BYTES);
-    if (this.stats.framesInFlight === 0) this.#onIdle?.();
+    if (this.stats.framesInFlight === 0) this.#onNoFramesInFlight?.();
     if (this.#connections.size === 0) this.#onAllClosed?.();
     this.#logger.debug('client connection closed', { code, unanswered: frames });
   }
@@ -240,7 +240,7 @@ export class ConnectionHub implements ConnectionDeps {
   #waitForDrain(): Promise<void> {
     return new Promise((resolve) => {
       const timer = this.clock.after(this.limits.drainMs, resolve);
-      this.#onIdle = () => {
+      this.#onNoFramesInFlight = () => {
         timer.cancel();
         resolve();
       };

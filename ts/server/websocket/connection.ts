@@ -63,14 +63,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
   readonly caller: Caller | undefined;
   readonly #authError: EraftError | undefined;
   /** Tracks the administrative requests in flight, and writes their outcomes to the audit log. */
-  readonly #auditor = new FrameAuditor();
+  readonly #adminRequests = new FrameAuditor();
   /** Maps the id of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
   /** The requests in flight that are watches: long-lived requests that wait for changes to keys. */
   readonly #watches = new NumberMap<true>();
   #framesThisTurn = 0;
-  #isDraining = false;
+  #shouldCloseWhenIdle = false;
   #leaderSent = false;
   #handshakeTimer: Timer | undefined;
 
@@ -127,14 +127,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   onDrain(): void {
     // The socket may be paused for two reasons: unread responses, and too many frames in this turn.
-    if (this.#writer.onDrain() && !this.#hasReachedTurnLimit()) this.#socket.resume();
+    if (this.#writer.tryUnpause() && !this.#hasReachedTurnLimit()) this.#socket.resume();
   }
 
   onClose(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
     // Logs the pending administrative requests with an unknown outcome.
-    this.#auditor.abandon();
+    this.#adminRequests.abandon();
     this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
     this.caller?.close();
     this.#stopHandshakeTimer();
@@ -160,7 +160,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#handleHelloResponse(frame, kind === FRAME.welcome);
       return;
     }
-    const completesAdminRequest = this.#auditor.onResponse(frame);
+    const completesAdminRequest = this.#adminRequests.onResponse(frame);
     // After the credentials were revoked, only responses to administrative requests are still sent.
     if (!completesAdminRequest && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
@@ -173,7 +173,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#enqueue(frame);
       this.flush(); // `frame` is valid only during this call
     }
-    if (this.#isDraining) this.closeWhenIdle();
+    if (this.#shouldCloseWhenIdle) this.closeWhenIdle();
     if (this.caller?.isClosed) this.#closeAfterRevocation();
   }
 
@@ -182,7 +182,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
    * first, because one of those requests may have caused the revocation.
    */
   #closeAfterRevocation(): void {
-    if (this.#auditor.isEmpty) this.close(CLOSE_CODE.policy, 'the token or the rights of this user have changed');
+    if (this.#adminRequests.isEmpty) this.close(CLOSE_CODE.policy, 'the token or the rights of this user have changed');
   }
 
   // ---- Called by ConnectionHub
@@ -205,7 +205,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
    * waiting for other connections to drain.
    */
   closeWhenIdle(): void {
-    this.#isDraining = true;
+    this.#shouldCloseWhenIdle = true;
     if (this.#inFlight.size === this.#watches.size) this.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
@@ -213,7 +213,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (!this.alive) return;
     this.flush();
     this.#stopHandshakeTimer();
-    this.#writer.stopTimer();
+    this.#writer.stopSlowReaderTimer();
     if (this.#state !== 'closed') this.#state = 'closing';
     this.#socket.close(code, reason);
   }
@@ -304,7 +304,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#rejectRequest(header, rejection);
       return;
     }
-    this.#auditor.onRequest(caller, bytes);
+    this.#adminRequests.onRequest(caller, bytes);
     if (isWatch) {
       this.#watches.add(header.request, true);
       caller.setWatchCount(this.#watches.size);

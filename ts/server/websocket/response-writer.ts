@@ -21,7 +21,7 @@ export interface ResponseWriterDeps {
 export class ResponseWriter {
   /** True while the client's requests are not read, because it has too many unread responses. */
   isPaused = false;
-  readonly #hub: ResponseWriterDeps;
+  readonly #deps: ResponseWriterDeps;
   readonly #socket: BackendSocket;
   #pendingFrames: Uint8Array[] = [];
   #pendingBytes = 0;
@@ -32,14 +32,14 @@ export class ResponseWriter {
   #isDisconnected = false;
   #slowReaderTimer: Timer | undefined;
 
-  constructor(hub: ResponseWriterDeps, socket: BackendSocket) {
-    this.#hub = hub;
+  constructor(deps: ResponseWriterDeps, socket: BackendSocket) {
+    this.#deps = deps;
     this.#socket = socket;
   }
 
   /** The size of response that this connection can accept now: 'any', 'small' or 'none'. */
   get sendCapacity(): SendCapacity {
-    const { limits, responseMemory } = this.#hub;
+    const { limits, responseMemory } = this.#deps;
     const bytes = this.#bufferedBytes + this.#pendingBytes;
     return bytes < limits.pauseBytes ? responseMemory.sendCapacityFor(bytes) : 'none';
   }
@@ -68,31 +68,31 @@ export class ResponseWriter {
     // The queued frames had reduced `sendCapacity`, so the node may have postponed reads for this client. The socket
     // took all frames at once, so `#updateBufferedBytes` saw no change. Report the progress here, to resume those
     // reads.
-    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#hub.responseMemory.onRead();
-    if (!this.isPaused && this.#bufferedBytes > this.#hub.limits.pauseBytes) this.#pause();
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#deps.responseMemory.onRead();
+    if (!this.isPaused && this.#bufferedBytes > this.#deps.limits.pauseBytes) this.#pause();
   }
 
   /**
    * Call this when the socket's send buffer has shrunk. Returns true if the writer was paused and no longer is. The
    * caller then resumes the socket.
    */
-  onDrain(): boolean {
+  tryUnpause(): boolean {
     this.#updateBufferedBytes();
-    if (!this.isPaused || this.#socket.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
-    this.stopTimer();
+    if (!this.isPaused || this.#socket.bufferedBytes > this.#deps.limits.pauseBytes / 2) return false;
+    this.stopSlowReaderTimer();
     this.isPaused = false;
     return true;
   }
 
-  stopTimer(): void {
+  stopSlowReaderTimer(): void {
     this.#slowReaderTimer?.cancel();
     this.#slowReaderTimer = undefined;
   }
 
   /** Releases the timer and the accounted memory after the connection has closed. */
   dispose(): void {
-    this.stopTimer();
-    this.#hub.responseMemory.setUnreadBytes(this, /* unreadBytes */ 0, () => undefined);
+    this.stopSlowReaderTimer();
+    this.#deps.responseMemory.setUnreadBytes(this, /* unreadBytes */ 0, () => undefined);
     this.#pendingFrames = [];
   }
 
@@ -100,13 +100,13 @@ export class ResponseWriter {
     const bufferedBytes = this.#socket.bufferedBytes;
     if (bufferedBytes === this.#bufferedBytes) return;
     this.#bufferedBytes = bufferedBytes;
-    this.#hub.responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
+    this.#deps.responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
   }
 
   #disconnectSlowClient(): void {
     if (this.#isDisconnected) return;
     this.#isDisconnected = true;
-    this.#hub.onClientTooSlow(this.#socket.remote);
+    this.#deps.onClientTooSlow(this.#socket.remote);
     this.#socket.terminate();
   }
 
@@ -117,15 +117,15 @@ export class ResponseWriter {
   #pause(): void {
     this.isPaused = true;
     this.#socket.pause();
-    this.#hub.onClientPaused(this.#socket.remote, this.#bufferedBytes);
+    this.#deps.onClientPaused(this.#socket.remote, this.#bufferedBytes);
     this.#startSlowReaderTimer();
   }
 
   /** Disconnects the client unless it reads at least `slowReaderBytes` every `slowReaderMs`. */
   #startSlowReaderTimer(): void {
-    const { slowReaderMs, slowReaderBytes } = this.#hub.limits;
+    const { slowReaderMs, slowReaderBytes } = this.#deps.limits;
     const deliveredBefore = this.#deliveredBytes;
-    this.#slowReaderTimer = this.#hub.clock.after(slowReaderMs, () => {
+    this.#slowReaderTimer = this.#deps.clock.after(slowReaderMs, () => {
       if (this.#deliveredBytes - deliveredBefore >= slowReaderBytes) this.#startSlowReaderTimer();
       else this.#disconnectSlowClient();
     });
