@@ -382,13 +382,13 @@ export interface EngineDamage {
   /** A human-readable description of the damage. */
   description: string
   /** The highest index for which there is evidence in the log or the store. */
-  maybeIndex: number
+  highestIndex: number
   /**
-   * The highest term for which there is evidence; `maybeVote` is the vote in that term. The
+   * The highest term for which there is evidence; `highestTermVote` is the vote in that term. The
    * recovered hard state includes both.
    */
-  maybeTerm: number
-  maybeVote: number
+  highestTerm: number
+  highestTermVote: number
   /**
    * False if later entries or votes may have been lost without a trace, so that these numbers
    * are only lower bounds.

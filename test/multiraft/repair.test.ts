@@ -20,9 +20,9 @@ const assertGolden = goldenFile(import.meta.url);
  */
 const DAMAGE = {
   description: 'frame 7 of 0000000000000001.log',
-  maybeIndex: 9,
-  maybeTerm: 3,
-  maybeVote: 0,
+  highestIndex: 9,
+  highestTerm: 3,
+  highestTermVote: 0,
   known: false,
   storeAhead: false,
 };
@@ -143,7 +143,7 @@ test("a term found in the corrupt part of the log is used if it is higher than t
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
   repair.advance(raft, true);
-  assert.equal(raft.term, DAMAGE.maybeTerm);
+  assert.equal(raft.term, DAMAGE.highestTerm);
 });
 
 test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {

@@ -26,7 +26,7 @@ test('a correct state machine passes runs that cover every fault, snapshots and 
       reports.some(({ faults }) => fault in faults),
       fault,
     );
-  for (const count of ['acknowledged', 'answered', 'snapshots', 'restores', 'transfers'] as const)
+  for (const count of ['acknowledged', 'completedQueries', 'snapshots', 'restores', 'transfers'] as const)
     assert.ok(
       reports.some((report) => report[count] > 0),
       count,
@@ -55,7 +55,7 @@ const BUGS: Record<
     },
   ],
   'an apply() that throws': [
-    'threw',
+    'exception',
     {
       apply(commands) {
         return commands.some((c) => Number(textOf(c)) === 13) ? assert.fail() : apply.call(this, commands);
@@ -66,7 +66,7 @@ const BUGS: Record<
     'determinism',
     { apply: (commands) => commands.map(({ buffer }) => new Uint8Array(buffer)[0] ?? 0) },
   ],
-  'an apply() that returns too few results': ['threw', { apply: () => [] }],
+  'an apply() that returns too few results': ['exception', { apply: () => [] }],
   'a snapshot() that omits state': ['snapshot', { snapshot: () => [] }],
   'a snapshot() that throws': ['snapshot', { snapshot: () => assert.fail() }],
   'a concurrent snapshot that does not copy the state': ['snapshot', { concurrentSnapshot: true }],

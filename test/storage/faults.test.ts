@@ -245,8 +245,14 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
     const { description, ...damageInfo } = group.damaged;
     assertMentions(description, name);
     assertGolden('description of the damage', maskNumbers(description));
-    // `maybeIndex`, `maybeTerm` and `maybeVote` describe the latest state that the lost part may have held.
-    assert.deepEqual(damageInfo, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
+    // `highestIndex`, `highestTerm` and `highestTermVote` describe the latest state that the lost part may have held.
+    assert.deepEqual(damageInfo, {
+      highestIndex: 20,
+      highestTerm: 0,
+      highestTermVote: 0,
+      known: true,
+      storeAhead: repair,
+    });
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
     if (!repair) driver.storage.setRepaired(GROUP);
     await driver.close();

@@ -2,7 +2,7 @@
  * Identifies which check failed in a simulation.
  *
  * These indicate a bug in your state machine:
- * - `threw`: `apply` threw, or did not return one result per command.
+ * - `exception`: `apply` threw, or did not return one result per command.
  * - `invariant`: your `invariant` function threw or returned false.
  * - `determinism`: two instances applied the same commands, but differ in a result, a query result or their state.
  * - `snapshot`: `snapshot` or `restore` threw, or a restored instance differs from one that was never restored.
@@ -11,7 +11,7 @@
  * - `consistency`: a command was lost, duplicated or reordered, or a linearizable query returned stale data.
  * - `liveness`: a node failed, or the cluster did not recover after the faults ended.
  */
-export type SimulationCheck = 'threw' | 'invariant' | 'determinism' | 'snapshot' | 'consistency' | 'liveness';
+export type SimulationCheck = 'exception' | 'invariant' | 'determinism' | 'snapshot' | 'consistency' | 'liveness';
 
 /**
  * The error with which `simulate` rejects when a check fails. If your code threw, that exception is the `cause`.

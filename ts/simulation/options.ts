@@ -82,7 +82,7 @@ export interface SimulationReport {
   /** The number of commands whose caller received the result. */
   readonly acknowledged: number;
   /** The number of queries that returned a result. */
-  readonly answered: number;
+  readonly completedQueries: number;
   /** The number of calls of `snapshot` by replicas. */
   readonly snapshots: number;
   /** The number of calls of `restore` by replicas. */

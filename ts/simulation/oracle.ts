@@ -198,7 +198,7 @@ export class Oracle {
     try {
       return run();
     } catch (cause) {
-      this.failWithException(isRestored ? 'snapshot' : 'threw', call, cause);
+      this.failWithException(isRestored ? 'snapshot' : 'exception', call, cause);
     }
   }
 

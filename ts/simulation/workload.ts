@@ -80,7 +80,7 @@ export class Workload {
           'consistency',
           `a linearizable query observed ${observedCount} commands, but ${minCount} were applied before it started`,
         );
-      this.#world.counts.answered += 1;
+      this.#world.counts.completedQueries += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
     }

@@ -23,7 +23,7 @@ export class World {
   /** The in-memory network that connects the nodes. */
   readonly hub: MemoryHub;
   /** The statistics of the run. `SimulationReport` in options.ts describes each one. */
-  readonly counts = { acknowledged: 0, answered: 0, snapshots: 0, restores: 0, transfers: 0 };
+  readonly counts = { acknowledged: 0, completedQueries: 0, snapshots: 0, restores: 0, transfers: 0 };
   readonly #realTimeTasks: (() => Promise<void>)[] = [];
   #failure: { readonly error: unknown } | null = null;
 

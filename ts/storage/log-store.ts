@@ -125,11 +125,11 @@ export class NativeLogStore implements LogStore {
     firstRevision: number,
     count: number,
   ): number {
-    return this.#engine.seal(buffer, start, payloadEnd, kind, group, index, term, time, firstRevision, count);
+    return this.#engine.sealRecord(buffer, start, payloadEnd, kind, group, index, term, time, firstRevision, count);
   }
 
   inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number {
-    return callNative(() => this.#engine.inspect(buffer, start, end, out));
+    return callNative(() => this.#engine.inspectRecords(buffer, start, end, out));
   }
 
   submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
@@ -140,7 +140,7 @@ export class NativeLogStore implements LogStore {
   startWrite(): void {
     if (!this.#hasUnstartedWrite) return;
     this.#hasUnstartedWrite = false;
-    callNative(() => this.#engine.write());
+    callNative(() => this.#engine.startWrite());
   }
 
   saveConf(group: number, index: number, conf: Uint8Array): number {
@@ -152,11 +152,11 @@ export class NativeLogStore implements LogStore {
   }
 
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void {
-    callNative(() => this.#engine.fetch(group, from, to, maxBytes, tag));
+    callNative(() => this.#engine.readFromDisk(group, from, to, maxBytes, tag));
   }
 
   compact(group: number, index: number): void {
-    callNative(() => this.#engine.truncate(group, index));
+    callNative(() => this.#engine.allowCompaction(group, index));
   }
 
   compactedIndex(group: number): number {

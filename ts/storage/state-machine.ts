@@ -187,7 +187,7 @@ export class NativeStateMachine implements StateMachine {
   }
 
   readChanges(group: number, tag: number, request: Uint8Array): void {
-    callNative(() => this.#engine.changes(group, tag, request));
+    callNative(() => this.#engine.readChanges(group, tag, request));
   }
 
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void {
@@ -195,7 +195,7 @@ export class NativeStateMachine implements StateMachine {
   }
 
   findExpired(group: number, tag: number): void {
-    callNative(() => this.#engine.expired(group, tag));
+    callNative(() => this.#engine.findExpired(group, tag));
   }
 
   nextExpiry(group: number): number {

@@ -21,11 +21,11 @@ import type { StateMachine } from './state-machine.js';
  * The state of one group's log and store when the data directory was opened.
  *
  * If `damaged` is set, only a prefix of the log was recovered, and entries or a vote that this replica acknowledged may
- * be lost. `damaged.maybeTerm` and `damaged.maybeIndex` are the highest term and index of which the disk has any trace.
+ * be lost. `damaged.highestTerm` and `damaged.highestIndex` are the highest term and index of which the disk has any trace.
  * If `damaged.known` is false, even later ones may have been lost.
  *
- * The replica may vote and acknowledge again once a leader whose term is at least `maybeTerm` has sent it all entries
- * up to `maybeIndex`, and `setRepaired` was called.
+ * The replica may vote and acknowledge again once a leader whose term is at least `highestTerm` has sent it all entries
+ * up to `highestIndex`, and `setRepaired` was called.
  */
 export type GroupRecovery = Readonly<EngineGroup>;
 export type LogDamage = Readonly<EngineDamage>;

@@ -15,7 +15,7 @@ use crate::convert::{
 use crate::engine::Engine;
 use crate::objects::EngineDurable;
 
-/// How many numbers `inspect` writes per record.
+/// How many numbers `inspectRecords` writes per record.
 const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
@@ -46,7 +46,7 @@ impl Engine {
     /// from `firstRevision` on.
     #[napi(catch_unwind)]
     #[allow(clippy::too_many_arguments)] // passing an object would be slower
-    pub fn seal(
+    pub fn seal_record(
         &self,
         mut buffer: Uint8ArraySlice<'_>,
         start: u32,
@@ -92,7 +92,7 @@ impl Engine {
     /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
     /// or -1 - n if the record at offset n from `start` is invalid.
     #[napi(catch_unwind)]
-    pub fn inspect(
+    pub fn inspect_records(
         &self,
         buffer: Uint8ArraySlice<'_>,
         start: u32,
@@ -134,7 +134,7 @@ impl Engine {
 
     /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
     /// records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
-    /// sequence number, which `poll` reports once the submission is durable. Call `write` to start
+    /// sequence number, which `poll` reports once the submission is durable. Call `startWrite` to start
     /// the write; a WAL thread that is already busy may pick the submission up earlier.
     ///
     /// Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
@@ -165,7 +165,7 @@ impl Engine {
 
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
-    pub fn write(&self) -> Result<(), ErrorCode> {
+    pub fn start_write(&self) -> Result<(), ErrorCode> {
         self.handle.start_wal_write().map_err(to_js_error)
     }
 
@@ -211,7 +211,7 @@ impl Engine {
     /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
     /// `takeResponses` with `tag`, a request id that the caller chooses.
     #[napi(catch_unwind)]
-    pub fn fetch(
+    pub fn read_from_disk(
         &self,
         group: u32,
         from: f64,
@@ -228,7 +228,7 @@ impl Engine {
     /// Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
     /// not flushed to disk.
     #[napi(catch_unwind)]
-    pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
+    pub fn allow_compaction(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
         self.handle
             .allow_compaction(group, to_u64("index", index)?)
             .map_err(to_js_error)

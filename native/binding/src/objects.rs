@@ -86,12 +86,12 @@ pub struct EngineDamage {
     pub description: String,
     /// The highest index that the log is known to have reached, judging by its remains and by the
     /// store's applied index.
-    pub maybe_index: f64,
-    /// The highest term found in the remains of the log; `maybeVote` is the vote in that term.
+    pub highest_index: f64,
+    /// The highest term found in the remains of the log; `highestTermVote` is the vote in that term.
     /// `EngineGroup.term` and `vote` already take these two into account.
-    pub maybe_term: f64,
-    pub maybe_vote: f64,
-    /// True if `maybeIndex` and `maybeTerm` are exact. False if later entries or votes may have
+    pub highest_term: f64,
+    pub highest_term_vote: f64,
+    /// True if `highestIndex` and `highestTerm` are exact. False if later entries or votes may have
     /// been lost without a trace, so that they are only lower bounds.
     pub known: bool,
     /// True if, at this start, the store had applied more entries than could be read from the
@@ -140,9 +140,9 @@ impl From<&GroupRecovery> for EngineGroup {
             flushed_index: to_js_number(recovered.flushed),
             damaged: log.damage.as_ref().map(|damage| EngineDamage {
                 description: damage.description.clone(),
-                maybe_index: to_js_number(damage.highest_index.max(recovered.applied.index)),
-                maybe_term: to_js_number(damage.highest_term),
-                maybe_vote: to_js_number(damage.highest_term_vote),
+                highest_index: to_js_number(damage.highest_index.max(recovered.applied.index)),
+                highest_term: to_js_number(damage.highest_term),
+                highest_term_vote: to_js_number(damage.highest_term_vote),
                 known: damage.is_exact,
                 store_ahead: recovered.store_ahead,
             }),

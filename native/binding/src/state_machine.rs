@@ -121,7 +121,7 @@ impl Engine {
     /// Requests one page of the group's change log, the recent writes from which watches are
     /// served. The ChangePage arrives through `takeResponses` with `tag`.
     #[napi(catch_unwind)]
-    pub fn changes(
+    pub fn read_changes(
         &self,
         group: u32,
         tag: u32,
@@ -151,7 +151,7 @@ impl Engine {
     /// Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
     /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
-    pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
         self.handle.find_expired(group, tag).map_err(to_js_error)
     }
 

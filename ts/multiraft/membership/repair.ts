@@ -47,7 +47,7 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 export class LogRepair {
   readonly #recoveryQuorum: RecoveryQuorum;
   /**
-   * `maybeIndex`, `maybeTerm` and `maybeVote` are the latest values of which the disk still has evidence. `known` is
+   * `highestIndex`, `highestTerm` and `highestTermVote` are the latest values of which the disk still has evidence. `known` is
    * false if later entries or votes may have been lost without a trace. `storeAhead` is true if the state machine had
    * applied entries beyond the end of the log.
    */
@@ -67,7 +67,14 @@ export class LogRepair {
   /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
   suspectDataLoss(description: string): boolean {
     if (this.#phase !== 'intact' && this.#damage?.known === false) return false;
-    this.#damage = { description, maybeIndex: 0, maybeTerm: 0, maybeVote: 0, known: false, storeAhead: false };
+    this.#damage = {
+      description,
+      highestIndex: 0,
+      highestTerm: 0,
+      highestTermVote: 0,
+      known: false,
+      storeAhead: false,
+    };
     this.#phase = 'collectingTerms';
     return true;
   }
@@ -123,7 +130,7 @@ export class LogRepair {
           return false;
         raft.setVotingEnabled(
           false,
-          /* minTerm */ Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm),
+          /* minTerm */ Math.max(this.#damage?.highestTerm ?? 0, this.#recoveryQuorum.highestTerm),
         );
         this.#startCommit = raft.commit;
         this.#hasFreshConf = false;
